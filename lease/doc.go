@@ -22,5 +22,5 @@
 // lock service can prevent this, so each holder receives a fencing token that is higher than those
 // of all previous holders. Send the token with every write, and have the storage system reject
 // tokens lower than the highest it has seen. [client.WithFence] does this for items in linearizable
-// buckets, until a deleted or expired item is purged.
+// buckets. An item forgets its highest token when it is purged after a delete or expiration.
 package lease

@@ -73,7 +73,8 @@ func describeHolder(i *Info) string {
 	if i.Label == "" {
 		return text
 	}
-	// Another client chose the label, and the message may be printed on a terminal or in a log.
+	// Escape special characters, because another client chose the label and the message may be
+	// printed on a terminal or in a log.
 	if quoted := strconv.Quote(i.Label); quoted != `"`+i.Label+`"` {
 		return " by " + quoted + text
 	}

@@ -11,8 +11,8 @@ import (
 )
 
 const (
-	// defaultMaxClockOffset is the assumed maximum clock offset between nodes, unless they report a
-	// larger one.
+	// defaultMaxClockOffset is the assumed maximum clock offset between nodes, unless the cluster
+	// reports a larger maximum.
 	defaultMaxClockOffset = 500 * time.Millisecond
 	// retryDelay is the delay before retrying a call that failed despite the client's own retries.
 	retryDelay = 500 * time.Millisecond
@@ -54,9 +54,9 @@ func writeUntilOutcomeKnown(
 }
 
 // put writes the lease if condition holds, and returns i updated with the new version and
-// expiration times. Because clocks differ, a node may consider the lease expired before its holder
-// does, by up to twice the maximum clock offset. The stored TTL is therefore longer than i.TTL by
-// that margin.
+// expiration times. Because clocks differ, the lease can expire earlier on a node than the holder
+// expects, by up to twice the maximum clock offset. The stored TTL is therefore longer than i.TTL
+// by that margin.
 func (s *leaseStore) put(ctx context.Context, i Info, condition client.CallOption) (Info, error) {
 	margin := 2 * defaultMaxClockOffset
 	w, sent, err := writeUntilOutcomeKnown(ctx, func(opts ...client.CallOption) (*client.Written, error) {
@@ -78,8 +78,8 @@ func (s *leaseStore) put(ctx context.Context, i Info, condition client.CallOptio
 }
 
 // holderFromConflict extracts the lease's holder from the error of a conditional write. conflict is
-// true if the write's condition was not met. i is then the holder at that time, or nil if the lease
-// was free.
+// true if the write's condition was not met. In that case, the Info describes the holder at the
+// time of the write, or is nil if the lease was free.
 func (s *leaseStore) holderFromConflict(err error) (i *Info, conflict bool) {
 	e, ok := errors.AsType[*client.Error](err)
 	if !ok || !errors.Is(err, client.ErrPrecondition) {
@@ -91,8 +91,8 @@ func (s *leaseStore) holderFromConflict(err error) (i *Info, conflict bool) {
 	return i, true
 }
 
-// createBucket creates the bucket. If it already exists with incompatible settings, the next call
-// reports the problem.
+// createBucket creates the bucket. If it already exists with incompatible settings, the next lease
+// operation reports the problem.
 func (s *leaseStore) createBucket(ctx context.Context) error {
 	_, _, err := s.client.CreateBucket(ctx, client.Bucket{Name: s.bucket, Conflict: client.ConflictLinear})
 	if errors.Is(err, client.ErrBucketExists) {

@@ -77,8 +77,8 @@ func (o *options) notifyExtended(until time.Time) {
 	}
 }
 
-// rejectHolderOptions returns an error if a function that neither acquires nor renews a lease was
-// given TTL, Label or OnExtended, which apply only to acquiring and renewing.
+// rejectHolderOptions returns an error if the TTL, Label or OnExtended option is set. Functions
+// that neither acquire nor renew a lease call it, passing their name for the error message.
 func (o *options) rejectHolderOptions(function string) error {
 	var name string
 	switch {

@@ -23,8 +23,10 @@ var apiSecurityHeaders = http.Header{
 // error if the request comes from a web page whose origin is not allowed. The check applies with TLS
 // too, because browsers attach client certificates to cross-site requests.
 //
-// A browser sends Origin with every write and every cross-origin read whose response a page can see.
-// DNS rebinding makes a read same-origin, but its Host header then names the page's domain.
+// Checking the Origin header covers writes and cross-origin reads: a browser sends Origin with
+// every write, and with a cross-origin read if the page can see the response. Checking the Host
+// header covers DNS rebinding, which makes a read look same-origin but leaves the page's domain in
+// Host.
 func (b *APIBackend) CheckOrigin(w http.ResponseWriter, r *http.Request) (status int, err error) {
 	h := w.Header()
 	maps.Copy(h, apiSecurityHeaders)

@@ -9,8 +9,9 @@ import (
 // failureMarkerTimeout bounds the write of the failure marker, because the failed disk may hang.
 const failureMarkerTimeout = 2 * time.Second
 
-// writeFailureMarker records in the data directory that the storage has failed, if it has. Peers
-// also learn of the failure through gossip, which covers a disk that no longer accepts the marker.
+// writeFailureMarker records a storage failure in a file in the data directory, so that the next
+// process can report it. It does nothing if the storage has not failed. The failed disk may reject
+// the file, so peers also learn of the failure through gossip.
 func (n *Node) writeFailureMarker() {
 	if n.store.Err() == nil {
 		return

@@ -31,7 +31,8 @@ func (n *Node) jobs() []job {
 			}
 		},
 		n.becomeReady,
-		// A node without a console also takes samples, because other nodes' consoles chart them.
+		// Sample the load even if this node's web console is disabled, because the consoles of
+		// other nodes chart the samples.
 		func(ctx context.Context) { n.activity.Run(ctx, n.metrics, n.admin) },
 		func(ctx context.Context) {
 			select {

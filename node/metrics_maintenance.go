@@ -36,8 +36,8 @@ func (m metricSource) RebalanceStats() telemetry.Rebalance {
 	}
 }
 
-// MissingRequiredRanges returns the number of token ranges that this node must stream before it is
-// settled.
+// MissingRequiredRanges returns the number of token ranges that this node must stream before
+// /readyz?settled reports that the node has caught up.
 func (m metricSource) MissingRequiredRanges() int { return m.n.rangeStreamer.MissingRanges().Required }
 
 // RebuildingPartitions returns the number of local replicas that are being rebuilt.
@@ -50,9 +50,9 @@ func (m metricSource) RebuildingPartitions() (count int) {
 	return count
 }
 
-// Watermarks returns the watermark lag of every partition that this node owns in the current
-// layout. The node can also have watermarks of partitions that it no longer owns. Repairs do not
-// advance those, so their age is not a lag.
+// Watermarks returns the age of the low watermark for every partition that this node currently
+// owns. It skips leftover watermarks of formerly owned partitions. Repairs no longer advance those
+// watermarks, so their age says nothing about repair lag.
 func (m metricSource) Watermarks() (out []telemetry.Watermark) {
 	parts := m.n.watermarks.LocalPartitions()
 	snap := m.n.metadataManager.Snapshot() // loaded after parts, so that it includes all their groups

@@ -130,9 +130,10 @@ func (n *Node) openLocal(ctx context.Context, undo *cleanupStack) (*listeners, e
 	}
 	startClockBound := n.store.HLCBound()
 	n.prepareMaintenance()
-	// The store persists an upper bound of the hybrid logical clock. That bound is not raised here
-	// but on the first write, because the wall clock is not verified yet and could yield a bad
-	// bound.
+	// The store persists an upper bound on the timestamps that this node issues, so that the hybrid
+	// logical clock cannot go backward after a restart. UseClock does not raise this bound; the
+	// first write does. The wall clock is not verified yet, so raising the bound now could persist
+	// a time far in the future.
 	n.store.UseClock(n.clock)
 	listeners, err := n.listen(undo)
 	if err != nil {

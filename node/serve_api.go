@@ -26,8 +26,9 @@ import (
 const (
 	minAPIConns = 64
 	maxAPIConns = 4096
-	// memoryPerAPIConn is the part of a memory limit that allows one connection. A connection can hold
-	// about a quarter of that in headers and small messages, which need no memory quota.
+	// memoryPerAPIConn scales the connection limit: the API port allows one connection for every 4
+	// MiB of the node's memory limit. A connection can hold about 1 MiB in headers and small
+	// messages, which are not charged to any memory quota.
 	memoryPerAPIConn = 4 << 20
 	// maxAPIHeaderBytes fits the longest partition key and sort key in base64url.
 	maxAPIHeaderBytes = 256 << 10
@@ -39,7 +40,8 @@ const (
 	apiIdleTimeout = 2 * time.Minute
 )
 
-// apiConnLimit returns the maximum number of connections to the API port. A memoryLimit of 0 means none.
+// apiConnLimit returns the maximum number of connections to the API port. A memoryLimit of 0 means
+// that memory is unlimited.
 func apiConnLimit(fileLimit int, memoryLimit config.Bytes) int {
 	conns := config.Bytes(maxAPIConns)
 	if memoryLimit > 0 {
@@ -58,9 +60,10 @@ type APIBackend struct {
 	Memory config.MemoryBudget
 	// Hosts lists the host names under which the node accepts plaintext requests.
 	Hosts []string
-	// Bodies and Pages bound the memory of large request bodies and large responses. They are separate
-	// from the node's pools, because a request holds its body while it waits for those, and from each
-	// other, so that stalled uploads cannot fail a scan or watch.
+	// Bodies limits the memory of large request bodies, and Pages limits that of large responses. A
+	// request holds its body while it waits for the node's other memory pools, so sharing those
+	// pools could deadlock. Bodies and Pages are also separate from each other, so that stalled
+	// uploads cannot make a scan or watch fail.
 	Bodies, Pages *inflight.MemoryPool
 	// Log is the node's logger.
 	Log *slog.Logger

@@ -22,8 +22,8 @@ const (
 	checksumSize = 4
 	terminator   = "."
 
-	// maxTextSize limits the input of Parse. It allows one entry for each call that a Go client can
-	// have in flight.
+	// maxTextSize limits the input of Parse. It allows one entry (about 55 bytes of text) for each
+	// of the 4,096 calls that a Go client can have in flight.
 	maxTextSize = 256 << 10
 )
 
@@ -49,8 +49,8 @@ func (t *Token) String() string {
 	return textEncoding.EncodeToString(binary.BigEndian.AppendUint32(b, crc32.ChecksumIEEE(b))) + terminator
 }
 
-// Parse decodes the concatenation of any number of tokens, and returns their join. Its errors match
-// ErrInvalid.
+// Parse decodes the concatenation of any number of tokens, and merges them into one. Its errors
+// match ErrInvalid.
 func Parse(text string) (t Token, err error) {
 	if len(text) > maxTextSize {
 		return Token{}, fmt.Errorf("%w: it has %d bytes (maximum %d)", ErrInvalid, len(text), maxTextSize)

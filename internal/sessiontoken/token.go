@@ -17,8 +17,8 @@ import (
 	"github.com/starling-db/starling/ring"
 )
 
-// Capacity is the number of versions at which a token starts to evict. A token of this size fits in
-// a cookie. Joining the tokens of parallel calls can exceed it.
+// Capacity is the number of versions that a token lists before it starts to evict entries. A token
+// of this size fits in a cookie. A token that merges the results of parallel calls can be larger.
 const Capacity = 64
 
 // ErrInvalid indicates a token that is corrupt or belongs to another cluster.
@@ -27,17 +27,22 @@ var ErrInvalid = errors.New("invalid session token")
 // Token is the state of a session. The zero value is a new session. Methods never modify the
 // entries in place, so a copy of a Token is independent.
 //
-// Invariant: each version that the session has observed is listed, is implied by a listed version,
-// or is at or below the horizon and has reached a majority of its owners.
+// Invariant: each version that the session has written or read meets one of three conditions. (1)
+// It is listed in entries. (2) Every state that reflects the listed versions reflects it too (see
+// reflectedIn). (3) Its timestamp is at most horizon, and a majority of the owners have received
+// it.
 type Token struct {
 	cluster uint32 // hash of the cluster ID; zero until Bind
-	latest  causal.HLC
+	// latest is the highest timestamp that the session has observed.
+	latest causal.HLC
+	// horizon is an upper bound on the timestamps of observed versions that the token cannot list:
+	// evicted entries and purged tombstones.
 	horizon causal.HLC
 	entries []entry // sorted by compareEntries
 }
 
-// itemID identifies an item. The top 16 bits of hash are those of its ring token, which determine
-// its partition.
+// itemID identifies an item by its bucket and a hash of its key. The top 16 bits of hash are copied
+// from the item's ring position, so hash also determines the item's partition.
 type itemID struct{ bucket, hash uint64 }
 
 func newItemID(key causal.ItemKey) itemID {
@@ -67,7 +72,8 @@ func hashRequestID(id causal.RequestID) uint64 {
 	return murmur3.Sum64(id[:])
 }
 
-// reflectedIn reports whether s contains the version or a successor. It mirrors causal.Merge.
+// reflectedIn reports whether state s contains e's version or a version that replaced it. The rules
+// are the same as in causal.Merge.
 func (e entry) reflectedIn(p causal.Policy, s causal.State) bool {
 	sameRequest := func(id causal.RequestID) bool { return e.request != 0 && hashRequestID(id) == e.request }
 	return e.dot.HLC <= s.Floor || s.Has(e.dot) || slices.ContainsFunc(s.Versions, func(v causal.Version) bool {
@@ -94,21 +100,25 @@ func (t *Token) bind(cluster uint32) error {
 }
 
 // Latest returns the highest timestamp that the session has observed. A coordinator must advance
-// its clock to it.
+// its clock to this timestamp.
 func (t *Token) Latest() causal.HLC { return t.latest }
 
-// Copy is a state of an item, with the facts that a coordinator knows about it.
+// Copy is an item's state as a coordinator read or wrote it, along with how widely that state is
+// replicated.
 type Copy struct {
 	Item   causal.ItemKey
 	Policy causal.Policy
 	State  causal.State
-	// FromMajority reports that State includes the replicas of a majority of the owners.
+	// FromMajority is true if State was merged from the replicas of a majority of the owners.
 	FromMajority bool
 	// OnMajority reports that a majority of the owners hold State.
 	OnMajority bool
 }
 
-// CoversHorizon reports whether c reflects the versions that the token does not list.
+// CoversHorizon reports whether c is recent enough for the versions that the session observed but
+// the token does not list. Those versions are on a majority of the owners and are no newer than
+// t.horizon. It therefore suffices that c comes from a majority, or that c's low watermark has
+// reached t.horizon.
 func (t *Token) CoversHorizon(c Copy) bool { return c.FromMajority || c.State.Floor >= t.horizon }
 
 // Accepts reports whether c reflects every version of its item that the session has observed.
@@ -118,8 +128,9 @@ func (t *Token) Accepts(c Copy) bool {
 		if e.item != item || e.reflectedIn(c.Policy, c.State) {
 			return false
 		}
-		// A hot item may have evicted the request ID that proves the version's replacement.
-		// Intersecting majorities prove it too.
+		// c may have replaced e's version without showing it, because a frequently written item
+		// remembers only some of the request IDs that it replaced. In that case, accept c if the
+		// version reached a majority and c was read from a majority: the two majorities overlap.
 		mayBeEvicted := slices.ContainsFunc(c.State.Versions, func(v causal.Version) bool {
 			return v.Dot.HLC > e.dot.HLC && v.Past.MayHaveEvictedIDs()
 		})
@@ -127,9 +138,11 @@ func (t *Token) Accepts(c Copy) bool {
 	})
 }
 
-// RecordRead adds the result of a read, whose expiration was evaluated at asOf.
+// RecordRead adds the result of a read to the token. asOf is the time that the read used to decide
+// which versions had expired.
 func (t *Token) RecordRead(c Copy, asOf causal.HLC) {
-	// Purged tombstones cannot be listed, so the horizon must exclude the replicas that lack them.
+	// The read may reflect a delete whose tombstone was purged, which leaves no version to list.
+	// Raise the horizon, so that later reads reject replicas that have not seen the delete.
 	t.horizon = max(t.horizon, c.State.PurgeLevel)
 	for _, v := range c.State.Versions {
 		if v.Expired(asOf) {
@@ -139,11 +152,12 @@ func (t *Token) RecordRead(c Copy, asOf causal.HLC) {
 	t.record(c, c.State.Versions)
 }
 
-// RecordWrite adds a new version v. c is its coordinator's state after the write. Replicas exchange
-// whole states, so v implies the other versions of c.
+// RecordWrite adds the newly written version v to the token. c is the coordinator's state after the
+// write. Listing v alone is enough: replicas exchange whole states, so a replica that has v has
+// also received the other versions in c.
 func (t *Token) RecordWrite(c Copy, v causal.Version) { t.record(c, []causal.Version{v}) }
 
-// record lists versions in place of the entries that c reflects.
+// record adds entries for versions, and removes the item's other entries if c reflects them.
 func (t *Token) record(c Copy, versions []causal.Version) {
 	item := newItemID(c.Item)
 	t.entries = slices.DeleteFunc(slices.Clone(t.entries), func(e entry) bool {
@@ -159,8 +173,9 @@ func (t *Token) record(c Copy, versions []causal.Version) {
 	t.normalize()
 }
 
-// normalize sorts and deduplicates the entries, which must not be shared. It then evicts the oldest
-// ones that a majority holds, until the token fits its capacity.
+// normalize sorts and deduplicates t.entries in place, so no other Token may share the slice. It
+// then evicts the oldest entries until the token fits Capacity, and raises the horizon to cover
+// them. An entry can be evicted only if a majority of the owners hold its version.
 func (t *Token) normalize() {
 	slices.SortFunc(t.entries, compareEntries)
 	unique := t.entries[:0]
@@ -182,8 +197,8 @@ func (t *Token) normalize() {
 	}
 }
 
-// CanList reports whether the token has capacity for n versions of an item that are not known to be
-// on a majority, and so cannot be evicted.
+// CanList reports whether the token can list n versions of the item without exceeding Capacity. The
+// versions are assumed not to have reached a majority of the owners, so they cannot be evicted.
 func (t *Token) CanList(key causal.ItemKey, n int) bool {
 	item, pinned := newItemID(key), 0
 	for _, e := range t.entries {
@@ -200,7 +215,8 @@ type Watermarks interface {
 	LowWatermark(bucket uint64, position ring.Token) causal.HLC
 }
 
-// ApplyWatermarks makes the entries of a full token evictable if all owners have their versions.
+// ApplyWatermarks frees space in a full token. A version at or below the low watermark has reached
+// all owners, so ApplyWatermarks marks its entry as evictable.
 func (t *Token) ApplyWatermarks(w Watermarks) {
 	if len(t.entries) < Capacity {
 		return
@@ -212,8 +228,9 @@ func (t *Token) ApplyWatermarks(w Watermarks) {
 	t.normalize()
 }
 
-// Advance applies the changes that one call made to its token, from sent to received. Parallel
-// calls may have advanced t since it equaled sent. If sent is zero, Advance joins two sessions.
+// Advance updates t after a call. sent is the token in the request, and received is the token in
+// the reply. Parallel calls may have changed t in the meantime, so Advance applies only the
+// difference between sent and received. If sent is zero, Advance merges all of received into t.
 func (t *Token) Advance(sent, received Token) error {
 	if err := t.bind(received.cluster); err != nil {
 		return err

@@ -48,8 +48,8 @@ func Positional(args ...string) string {
 	return strings.Join(words, " ")
 }
 
-// Command returns the command line that consists of command, which is not quoted, the positional
-// arguments and the flags. Each flag name and each flag value is one element of flags.
+// Command returns a command line made of command, args and flags. It quotes args and flags, but not
+// command. Each flag name and each flag value is one element of flags.
 func Command(command string, args []string, flags ...string) string {
 	var quotedFlags strings.Builder
 	for _, flag := range flags {

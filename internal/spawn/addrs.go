@@ -17,8 +17,8 @@ const (
 )
 
 // portAllocator reserves ports in blocks. It listens on the first port of each block until the
-// process exits, which locks the block against other allocators even while its other ports are
-// idle.
+// process exits. That listener acts as a lock: other allocators skip the block even while the rest
+// of its ports are idle.
 type portAllocator struct {
 	mu         sync.Mutex
 	blockLocks []net.Listener

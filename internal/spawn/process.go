@@ -13,7 +13,8 @@ import (
 )
 
 // Process is a restartable child process whose runs share one log file. Its methods are safe for
-// concurrent use, except for Start. The caller that starts it must end it, with Kill if necessary.
+// concurrent use, except for Start. A caller of Start must make sure that the process exits, using
+// Kill if necessary.
 type Process struct {
 	// Name identifies the process in error messages.
 	Name string
@@ -159,8 +160,8 @@ func (p *Process) Kill() {
 }
 
 // Stop sends SIGTERM, waits for the process to exit, and kills it after timeout. It returns an
-// error if it had to kill the process or if the exit code is not 0, even from an earlier exit.
-// Stopping a process that was never started succeeds.
+// error if it had to kill the process or if the exit code is not 0, even if the process had exited
+// before the call. Stopping a process that was never started succeeds.
 func (p *Process) Stop(timeout time.Duration) error {
 	if p.PID() == 0 {
 		return nil

@@ -21,8 +21,9 @@ var startRequests = sync.OnceValue(func() chan<- startRequest {
 	return r
 })
 
-// startLoop starts all processes from one OS thread that never exits. The kernel sends Pdeathsig
-// when the parent thread exits, and the Go runtime may terminate other threads.
+// startLoop starts all processes from one OS thread that never exits. The kernel sends Pdeathsig to
+// a child when the thread that started it exits. The Go runtime may terminate an ordinary thread,
+// which would kill the child early.
 func startLoop(requests <-chan startRequest) {
 	runtime.LockOSThread()
 	for r := range requests {

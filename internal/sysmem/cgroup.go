@@ -7,8 +7,8 @@ import (
 	"strings"
 )
 
-// unlimited is the threshold from which a value means "no limit". Cgroup v1 reports the absence of
-// a limit as a number just below 2^63 that depends on the page size.
+// unlimited is the smallest cgroup limit that is treated as "no limit". Cgroup v1 reports the
+// absence of a limit as a number just below 2^63; the exact number depends on the page size.
 const unlimited = 1 << 62
 
 // cgroupLimit returns the lowest memory limit of the process's cgroup and its visible ancestors. It
@@ -48,7 +48,8 @@ func dirLimit(root fs.FS, dir string, v2 bool) Limit {
 }
 
 // cgroupPath returns the process's cgroup in the v2 hierarchy or in the v1 memory hierarchy, or ""
-// if it has none. Each line of membership has the form ID:CONTROLLERS:PATH.
+// if it has none. membership is the text of /proc/self/cgroup, in which each line has the form
+// ID:CONTROLLERS:PATH.
 func cgroupPath(membership string, v2 bool) string {
 	for line := range strings.Lines(membership) {
 		fields := strings.SplitN(strings.TrimSuffix(line, "\n"), ":", 3)
@@ -71,8 +72,9 @@ type mount struct {
 // mountEscapes decodes the octal escapes in the paths of /proc/self/mountinfo.
 var mountEscapes = strings.NewReplacer(`\040`, " ", `\011`, "\t", `\012`, "\n", `\134`, `\`)
 
-// parseMount parses a line of /proc/self/mountinfo, and returns false for any other kind of mount.
-// The format is: ID PARENT DEVICE ROOT DIR OPTIONS [TAG...] - TYPE SOURCE SUPERBLOCK-OPTIONS.
+// parseMount parses a line of /proc/self/mountinfo. It returns false unless the line describes a
+// cgroup hierarchy that can hold memory limits. The format is: ID PARENT DEVICE ROOT DIR OPTIONS
+// [TAG...] - TYPE SOURCE SUPERBLOCK-OPTIONS.
 func parseMount(line string) (mount, bool) {
 	before, after, _ := strings.Cut(strings.TrimSuffix(line, "\n"), " - ")
 	location, filesystem := strings.Split(before, " "), strings.Split(after, " ")

@@ -37,9 +37,9 @@ type Limits struct {
 // limits (v1 and v2) on Linux. It ignores files that it cannot read or parse.
 func Read() Limits { return read(os.DirFS("/"), physicalMemory()) }
 
-// read returns the limits found in the root file system. It prefers /proc/meminfo to physical, the
-// result of a system call, because LXC reports a container's memory only in that file. The file can
-// also be hidden, for example by systemd's ProcSubset=pid.
+// read returns the limits found in the file system root. physical is the machine's memory according
+// to a system call. read prefers /proc/meminfo, because LXC reports a container's memory only
+// there. It falls back to physical if the file is hidden, for example by systemd's ProcSubset=pid.
 func read(root fs.FS, physical uint64) Limits {
 	var l Limits
 	if kib := numberAfter(readText(root, "/proc/meminfo"), "MemTotal:"); kib > 0 {

@@ -23,8 +23,8 @@ func (c *Cluster) Client(opts ...client.Option) *client.Client {
 	return c.openClient(0, opts)
 }
 
-// ClientAt is like Client, but the client runs on node i's host, so the faults of that node's links
-// apply to its connections.
+// ClientAt is like Client, but the client behaves as if it ran on node i's host: network faults
+// injected for node i also affect the client.
 func (c *Cluster) ClientAt(i int, opts ...client.Option) *client.Client {
 	c.t.Helper()
 	d := &dialer{network: c.network, conns: map[*linkConn]struct{}{}}
@@ -40,7 +40,7 @@ func (c *Cluster) ClientAt(i int, opts ...client.Option) *client.Client {
 	return c.openClient(i, append([]client.Option{dial}, opts...))
 }
 
-// openClient opens a client whose list of seed addresses starts with node first.
+// openClient opens a client whose list of seed addresses starts with the node at index first.
 func (c *Cluster) openClient(first int, opts []client.Option) *client.Client {
 	c.t.Helper()
 	var addrs []string
@@ -110,7 +110,7 @@ func (c *Cluster) Owners(bucket string, partition []byte) (owners, fallbacks []i
 	return nil, nil
 }
 
-// Eventually waits until cond holds, and fails the test if it does not in time.
+// Eventually waits until cond holds, and fails the test after DefaultTimeout.
 func (c *Cluster) Eventually(what string, cond func() bool) {
 	c.t.Helper()
 	c.EventuallyWithin(DefaultTimeout, what, cond)

@@ -28,14 +28,14 @@ type Options struct {
 	Nodes int
 	// Configure may change a node's configuration before its first start.
 	Configure func(i int, c *config.Config)
-	// RealGossip runs gossip over loopback UDP and TCP. Gossip links then cannot be cut.
+	// RealGossip runs gossip over loopback UDP and TCP. Cluster.Cut then does not block gossip.
 	RealGossip bool
 	// RealDisk stores data in a temporary directory. It is incompatible with Crash.
 	RealDisk bool
 	// DeferredNodes lists the nodes that New does not start.
 	DeferredNodes []int
-	// SpareNodes is the number of additional nodes, indexed after the others, that are not started
-	// and take no part in bootstrap.
+	// SpareNodes is the number of extra nodes that a test can start later. Their indexes start at
+	// Nodes. New does not start them, and they take no part in bootstrap.
 	SpareNodes int
 	// ManualMoves stops nodes from joining the ring and committing rebalances automatically, so
 	// that the test can drive each step. See node.Options.ManualMoves.
@@ -44,7 +44,8 @@ type Options struct {
 	MemoryLimit config.Bytes
 	// Console is passed to each node. See node.Options.Console.
 	Console func(node.Inside) http.Handler
-	// API is passed to each node, and enables its HTTP API on a port that changes with each start.
+	// API is passed to each node as node.Options.API. Setting it enables the HTTP API, on a port
+	// that changes each time the node starts.
 	API func(*node.APIBackend) http.Handler
 	// NoWait makes New return before the nodes are ready.
 	NoWait bool

@@ -49,8 +49,8 @@ func (c *Cluster) SetClock(i int, d time.Duration) { c.members[i].clockOffsetNan
 // Configure changes a node's configuration, effective at its next start.
 func (c *Cluster) Configure(i int, change func(*config.Config)) { change(&c.members[i].cfg) }
 
-// SetDiskFree sets the free space that a node's simulated 8 GiB disk reports. After the first call
-// for a disk, the node must be restarted to notice the value.
+// SetDiskFree sets the free space that a node's simulated 8 GiB disk reports. The first call for a
+// disk takes effect only after the node restarts.
 func (c *Cluster) SetDiskFree(i int, bytes uint64) {
 	m := c.members[i]
 	m.mu.Lock()

@@ -24,8 +24,8 @@ type dialer struct {
 	conns   map[*linkConn]struct{}
 }
 
-// waitForLink blocks while link l is cut, and then sleeps for the link's delay. Peer connections
-// use real TCP, but their faults are recorded in the in-memory gossip network.
+// waitForLink waits while traffic on link l is blocked, and then sleeps for the link's delay. Peer
+// connections use real TCP, so they look up the injected faults in the in-memory gossip network.
 func (d *dialer) waitForLink(l link, done <-chan struct{}) error {
 	return d.network.WaitToDeliver(gossipHost(l.from), gossipHost(l.to), done)
 }

@@ -19,8 +19,9 @@ func SyncData(file syscall.RawConn) error {
 }
 
 // ReadAt reads len(p) bytes from the file at offset and reports whether it filled p. If it did not,
-// the caller should use an ordinary read to get the error. The caller keeps its scheduler processor
-// only if the data is in the page cache.
+// the caller should use an ordinary read to get the error. If the data is not in the page cache,
+// ReadAt releases the caller's Go scheduler processor (P) to other goroutines before it waits for
+// the disk.
 //
 // The drawback is that a read that misses the page cache needs two system calls.
 func ReadAt(file syscall.RawConn, p []byte, offset int64) (filled bool) {

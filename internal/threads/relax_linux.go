@@ -31,8 +31,9 @@ func RaiseTimerSlack() error {
 	if time.Duration(slack) != defaultSlack || runtime.GOMAXPROCS(0) > maxProcsForRelaxedSlack {
 		return nil
 	}
-	// An unprivileged thread can set only its own slack, and the runtime's monitor thread (sysmon)
-	// runs no goroutines, so the call must run on all threads. New threads inherit the value.
+	// The thread that matters is the runtime's monitor thread (sysmon). An unprivileged thread can
+	// set only its own slack, and no goroutine ever runs on sysmon. The only way to reach sysmon is
+	// to make the system call on all threads. New threads inherit the value.
 	if _, _, errno := syscall.AllThreadsSyscall(unix.SYS_PRCTL, unix.PR_SET_TIMERSLACK, uintptr(relaxedSlack),
 		0); errno != 0 {
 		return fmt.Errorf("failed to set the timer slack: %w", errno)

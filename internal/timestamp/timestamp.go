@@ -200,8 +200,9 @@ func withOffset(wall time.Time, offset string) (time.Time, error) {
 	return wall.Add(-utcOffset), nil
 }
 
-// inLocation returns the instant at which clocks in loc show the date and time in wall, or an error
-// unless there is exactly one. If abbreviation is not empty, it must be in effect at that instant.
+// inLocation returns the instant at which clocks in loc show the date and time in wall. It fails if
+// a clock change skipped or repeated that time. A non-empty abbreviation, such as CEST, must match
+// the zone that loc uses at that instant.
 func inLocation(wall time.Time, abbreviation string, loc *time.Location) (time.Time, error) {
 	var found []time.Time
 	// Try the zone's UTC offsets from one day earlier and one day later. They differ if there is a

@@ -27,8 +27,9 @@ func (mv *Mover) HasData(r Range) bool {
 }
 
 // CleanUpRanges drops the ranges that epoch e assigns to other nodes, once the new owners have
-// finished streaming them. It starts after a random delay: all nodes learn of an epoch together,
-// and would otherwise query each other while clients are already waiting for the epoch change.
+// finished streaming them. It starts after a random delay, because all nodes learn of an epoch at
+// about the same time. Without the delay, they would all query each other just when the epoch
+// change is already slowing client requests.
 func (mv *Mover) CleanUpRanges(ctx context.Context, e *ring.Epoch, quorums []ring.Quorums) {
 	tracker := NewTracker(e, quorums)
 	maxPause := maxCleanupInterval
@@ -63,9 +64,9 @@ func (mv *Mover) CleanUpRanges(ctx context.Context, e *ring.Epoch, quorums []rin
 	}
 }
 
-// cleanupThrottle returns a function that slows deletion while this node serves clients or streams.
-// A node that has left the ring does neither and deletes at full speed, because its removal waits
-// for the cleanup.
+// cleanupThrottle returns a function that slows deletion while this node is serving client requests
+// or streaming ranges to a peer. A node that has left the ring does neither and deletes at full
+// speed, because its removal waits for the cleanup.
 func (mv *Mover) cleanupThrottle(ctx context.Context) func(int) error {
 	throttle := budget.NewScanPacer(ctx)
 	return func(read int) error {
@@ -83,8 +84,8 @@ func (mv *Mover) isServingStream() bool {
 
 // DropRange deletes a range that this node no longer owns. It deletes the range's watermarks first,
 // then its streaming checkpoints and completion records, and finally the items. In this order, a
-// crash cannot leave records that claim the presence of deleted items. It retains items that have
-// pending hints, and stops if the epoch changes. It returns the number of deleted items.
+// crash cannot leave records that claim the presence of deleted items. DropRange retains items that
+// have pending hints, and stops if the epoch changes. It returns the number of deleted items.
 func (mv *Mover) DropRange(ctx context.Context, e *ring.Epoch, r Range) (int, error) {
 	if e.Partitions() == e.Base.Partitions() {
 		if err := mv.opts.Watermarks.ClearRange(ctx, r); err != nil {

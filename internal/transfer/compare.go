@@ -9,14 +9,16 @@ import (
 	"github.com/starling-db/starling/storage"
 )
 
-// Owners of a range mostly hold the same data, and a new owner has all but the latest writes after
-// reading its first source. The reader therefore first requests the source's Merkle hashes, which
-// stores keep in memory, and reads only the subranges whose hashes differ.
+// A node may have to stream a range from several current owners (its sources). The sources mostly
+// hold the same data, so after reading one source, the node lacks only the latest writes. The node
+// therefore starts by requesting a source's Merkle hashes, which are kept in memory, and reads only
+// the subranges whose hashes differ from the local ones.
 //
 // This is equivalent to reading the whole range. The source checks the request's ring epoch before
-// it reads its hashes, so they cover every write that it acknowledged at an earlier epoch. This
-// node reads its own hashes afterwards, and merging into an item's state never loses information.
-// Where the hashes match, this node already has everything that the source would have sent.
+// it reads its hashes, so the hashes cover every write that the source acknowledged at an earlier
+// epoch. This node reads its own hashes afterwards, and merging into an item's state never loses
+// information. Where the hashes match, this node already has everything that the source would have
+// sent.
 const (
 	// maxHashes is the maximum number of hashes compared per range. Each covers one or more Merkle
 	// leaves.
@@ -86,9 +88,9 @@ func differingSubranges(rng storage.Transfer, local, remote []merkle.Hash) (subr
 // or the local hashes may be wrong, it returns the whole range without contacting the source, and
 // started is false.
 //
-// The caller throttles a comparison as it does a page request. All owners compare their ranges when
-// a rebalance starts, and each range that completes causes an fsync. Without throttling, this burst
-// stalls clients for half a second.
+// The caller throttles comparisons in the same way as page requests. All owners compare their
+// ranges when a rebalance starts, and each range that completes causes an fsync. Without
+// throttling, this burst stalls clients for half a second.
 func (sr *sourceReader) compareHashes(ctx context.Context) (subranges []storage.Transfer, started bool, err error) {
 	opts, all := sr.streamer.opts, []storage.Transfer{sr.task.Transfer}
 	buckets := opts.Catalog.GroupBuckets(sr.task.Group)

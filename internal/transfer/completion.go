@@ -30,8 +30,9 @@ func (mv *Mover) PollCommitBlockers(ctx context.Context, tracker *Tracker) []rin
 }
 
 // queryCompletion asks nodes which ranges they have finished streaming, and records the replies in
-// tracker. It asks the nodes whose progress determines whether the rebalance can commit, or whether
-// the ranges in drop can be deleted. Unreachable nodes are queried again on the next call.
+// tracker. drop lists the ranges that this node wants to delete. A node is asked only if its
+// progress matters for deleting those ranges or for committing the rebalance. Unreachable nodes are
+// queried again on the next call.
 func (mv *Mover) queryCompletion(ctx context.Context, tracker *Tracker, drop []Range) {
 	sem := make(chan struct{}, maxConcurrentQueries)
 	var wg sync.WaitGroup

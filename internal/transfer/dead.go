@@ -6,13 +6,14 @@ import (
 	"github.com/starling-db/starling/ring"
 )
 
-// CanStreamWithoutDead reports whether a partition can be streamed without its dead owners and lose
-// no write that was acknowledged at the default W of a bucket in the replication group.
+// CanStreamWithoutDead reports whether it is safe to stream partition p from its surviving owners
+// alone. It is safe if, for every bucket in the replication group, the survivors hold all writes
+// that were acknowledged at the bucket's default W.
 //
-// The usual number of sources to read (ring.Pull.Need) can exceed the number of surviving owners
-// even when no acknowledged write would be lost, as with N = R = W = 2. That is because it also
-// protects unacknowledged writes that a read has returned. If only a dead owner has one of those,
-// waiting does not bring it back.
+// Streaming normally reads from ring.Pull.Need owners. That number is high enough to also preserve
+// unacknowledged writes that a client has read. It can therefore exceed the number of survivors
+// even when they hold every acknowledged write, as with N = R = W = 2. Waiting would not help: an
+// unacknowledged write that only a dead owner held is already lost.
 func CanStreamWithoutDead(e *ring.Epoch, p, group int, quorums []ring.Quorums, dead func(ring.NodeID) bool) bool {
 	return !slices.ContainsFunc(quorums, func(q ring.Quorums) bool {
 		return q.N == group && e.HoldsWriteQuorum(p, q, dead)

@@ -54,9 +54,10 @@ func (mv *Mover) FetchPage(
 	return reply.GetPullRange(), err
 }
 
-// HandlePullRange serves a page to a new owner. It checks the epoch before reading, so the stream
-// cannot miss a write that was routed with an earlier epoch: it includes every such write that this
-// node has acknowledged or ever will.
+// HandlePullRange serves a page of items to a new owner. It checks the request's epoch before
+// reading. Once this node has reached that epoch, it rejects writes that were routed with an
+// outdated ring. The stream therefore includes every such write that this node will ever
+// acknowledge.
 func (mv *Mover) HandlePullRange(
 	ctx context.Context, from ring.NodeID, epoch uint64, req *pb.PullRange,
 ) (*pb.PullRangeReply, error) {

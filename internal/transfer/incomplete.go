@@ -7,8 +7,8 @@ import (
 	"github.com/starling-db/starling/storage"
 )
 
-// incompleteSet holds the partitions that this node owns in an epoch's current layout but had not
-// finished streaming when it last computed its streaming tasks. It is immutable.
+// incompleteSet holds the partitions that this node already owns but has not finished streaming. It
+// is an immutable snapshot, taken when the node computes the streaming tasks for an epoch.
 type incompleteSet struct {
 	epoch      uint64
 	partitions map[groupPartition]bool
@@ -16,8 +16,8 @@ type incompleteSet struct {
 
 type groupPartition struct{ group, partition int }
 
-// newIncompleteSet builds the set from the pending tasks. It excludes replicas that already have
-// all data for the current layout and stream again only for the next one.
+// newIncompleteSet builds the set from the pending tasks. A rebalance can make a current owner
+// stream a range although its replica is complete. The set excludes such ranges.
 func newIncompleteSet(e *ring.Epoch, tasks []Task) *incompleteSet {
 	set := &incompleteSet{epoch: e.Number, partitions: make(map[groupPartition]bool)}
 	for _, w := range tasks {
@@ -28,10 +28,10 @@ func newIncompleteSet(e *ring.Epoch, tasks []Task) *incompleteSet {
 	return set
 }
 
-// MayBeIncomplete reports whether this node may be missing items of a partition that it owns in the
-// current layout. Every read calls it, so it does no I/O. It is conservative: it may return true
-// before the streaming tasks of a new epoch have been computed, and for ranges that have finished
-// streaming since the tasks were computed.
+// MayBeIncomplete reports whether this node may be missing items of a partition that it already
+// owns. Every read calls it, so it does no I/O. It is conservative: it may return true before the
+// streaming tasks of a new epoch have been computed, and for ranges that have finished streaming
+// since the tasks were computed.
 func (mv *Mover) MayBeIncomplete(e *ring.Epoch, partition, group int) bool {
 	if set := mv.incomplete.Load(); set != nil && set.epoch == e.Number {
 		return set.partitions[groupPartition{group, partition}]
@@ -39,14 +39,15 @@ func (mv *Mover) MayBeIncomplete(e *ring.Epoch, partition, group int) bool {
 	return e.Origin(partition, group) != 0 && slices.Contains(e.Owners(partition, group), mv.opts.Self)
 }
 
-// Missing counts the ranges for which a node lacks the data. It excludes the ranges of which the
-// node has a complete replica and streams again only for the next layout.
+// Missing counts the ranges for which a node lacks the data. A range does not count if the node's
+// replica is complete, even if a rebalance makes the node stream the range again.
 type Missing struct {
 	// Total counts the ranges that the node owns or gains in the current rebalance.
 	Total int
-	// Required counts the ranges that the node needs in order to be settled. A joining node needs
-	// all ranges that it gains. Any other node needs only those that it owns in the current layout,
-	// because all members can gain ranges at once, as when a node leaves.
+	// Required counts the missing ranges that keep the node from reporting itself as settled (fully
+	// caught up). For a joining node, these are all the ranges that it gains. For any other node,
+	// only ranges that it already owns count. Otherwise no member might be settled, because all
+	// members can gain ranges at once, as when a node leaves.
 	Required int
 }
 
@@ -70,7 +71,8 @@ func countMissing(
 	markers := indexMarkers(complete)
 	_, inBase := e.Base.Member(self)
 	for _, task := range Plan(e, self, quorums, complete, func(ring.NodeID) bool { return false }, 0) {
-		// task.State cannot identify complete replicas, because it is ReplicaUnaligned during a split.
+		// task.State cannot identify complete replicas, because it is ReplicaUnaligned while
+		// partitions are being split.
 		p := e.PartitionOf(ring.Token(task.First))
 		if task.SelfIsSource && ownerHasData(e, p, task.Group, task.NumRequiredSources, markers) {
 			continue

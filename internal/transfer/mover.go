@@ -114,8 +114,8 @@ func (mv *Mover) pendingTasks(
 	return tasks, nil
 }
 
-// StreamProgress returns the streamer's progress. It reports no ranges for an unfinished stream that
-// a later epoch no longer needs, as after an aborted rebalance.
+// StreamProgress returns the streamer's progress. A later epoch can make an unfinished stream
+// unnecessary, as when a rebalance is aborted. StreamProgress then reports zero ranges.
 func (mv *Mover) StreamProgress() Progress {
 	p := mv.streamer.Progress()
 	if mv.plannedEpoch.Load() > mv.streamingEpoch.Load() && p.Done < p.Ranges {

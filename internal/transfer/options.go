@@ -1,9 +1,11 @@
 // Package transfer implements range streaming: it copies data to new owners during a rebalance and
 // determines which data former owners may drop.
 //
-// An owner in the next layout reads each moving partition from enough current owners to see every
-// acknowledged write. It is then complete for that partition, and stores a completion marker.
-// Package ring implements the rules, which docs/internals/topology.md explains.
+// A layout assigns partitions to owners, and a rebalance moves from the current layout to the next
+// one. Each owner in the next layout reads a moving partition from enough current owners (its
+// sources) to see every acknowledged write. Its replica is then complete, and it stores a
+// completion marker to record that. Package ring implements the rules, which
+// docs/internals/topology.md explains.
 //
 // Plan computes the ranges that a node must stream. Streamer fetches them page by page and resumes
 // from checkpoints, and PageServer serves the pages. Tracker collects the progress of other nodes.
@@ -71,11 +73,12 @@ type Catalog interface {
 type Watermarks interface {
 	// HandleSourceGCThreshold is called when a source's tombstone GC threshold exceeds both the
 	// local GC threshold and the local low watermark. It must durably record the threshold before
-	// returning. A replica in state ReplicaIncoming only raises its threshold. One in state
-	// ReplicaComplete has evidently lost data and must be rebuilt.
+	// returning. A replica in state ReplicaIncoming only raises its threshold. A replica in state
+	// ReplicaComplete must have lost data, because tombstones are purged only after every owner has
+	// seen them. That replica must be rebuilt.
 	HandleSourceGCThreshold(ctx context.Context, task Task, gcThreshold causal.HLC) error
-	// AdvanceStreamedWatermarks durably raises the low watermarks of fully streamed incoming
-	// replicas.
+	// AdvanceStreamedWatermarks durably raises the low watermarks of new replicas that have
+	// finished streaming.
 	AdvanceStreamedWatermarks(ctx context.Context, updates []WatermarkUpdate) error
 }
 
@@ -86,8 +89,8 @@ type Options struct {
 	Members    Members
 	Catalog    Catalog
 	Watermarks Watermarks
-	// Clock is advanced to the highest timestamp in each page. If it rejects that timestamp, the
-	// page is rejected too.
+	// Clock is advanced to the highest timestamp in each page. If the clock rejects that timestamp,
+	// the page is rejected too.
 	Clock *causal.Clock
 	// Budget limits the streaming rate and reports whether there is client traffic to protect.
 	Budget *budget.Budget

@@ -112,8 +112,8 @@ func (sr *sourceReader) decodePage(
 	return merges, nil
 }
 
-// scanBounds returns the Store.Range bounds of the bucket's items that lie in m and follow
-// cursor. ok is false if there can be none.
+// scanBounds returns the Store.Range bounds that select the bucket's items in token range m,
+// starting after the key cursor. ok is false if the bounds are empty.
 func scanBounds(m storage.Transfer, bucket uint64, cursor []byte) (start, end []byte, ok bool) {
 	start, end = storage.TokenRangeBounds(m.First, m.Last)
 	if len(cursor) < 8 {

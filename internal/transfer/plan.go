@@ -18,8 +18,8 @@ const (
 	// ReplicaComplete means that this node is an owner that has all of the range's data, so its
 	// watermarks remain valid.
 	ReplicaComplete
-	// ReplicaUnaligned means that the rebalance changes the partition count, so the range is not a
-	// partition of the current layout and no watermarks apply to it.
+	// ReplicaUnaligned means that the rebalance changes the partition count. Watermarks are kept
+	// per existing partition, and the range does not match one, so no watermarks apply to it.
 	ReplicaUnaligned
 )
 
@@ -32,9 +32,9 @@ type Task struct {
 	NumRequiredSources int
 	// Sources lists the other nodes that can be read, in order of preference.
 	Sources []ring.NodeID
-	// NumLeavingSources is the number of leading Sources that are giving up the range. While they
-	// are up, the streamer waits for them rather than read another source, because a write with a
-	// lower W than the bucket's default may exist only on one of them.
+	// NumLeavingSources counts the sources that are giving up the range. They come first in
+	// Sources. If such a source is up but busy, the streamer waits for it rather than read another.
+	// A write that used a lower W than the bucket's default may exist only on that source.
 	NumLeavingSources int
 	// OptionalSources lists the Sources that were declared dead and are not needed. They are read
 	// only while they are up. See MarkOptionalSources.
@@ -86,8 +86,8 @@ func Plan(
 	return tasks
 }
 
-// moveLeavingSourcesFirst moves the sources that are not in next to the front and returns their
-// number.
+// moveLeavingSourcesFirst moves the sources that are giving up the range to the front, and returns
+// their number. next lists the range's owners after the rebalance.
 func moveLeavingSourcesFirst(sources, next []ring.NodeID) (numLeaving int) {
 	for i, id := range sources {
 		if !slices.Contains(next, id) {
@@ -99,8 +99,9 @@ func moveLeavingSourcesFirst(sources, next []ring.NodeID) (numLeaving int) {
 	return numLeaving
 }
 
-// strictestRequirement returns the streaming requirement that needs the most sources among the
-// group's quorum settings.
+// strictestRequirement returns what self must stream for partition p. Buckets in the group can have
+// different quorum settings, so it picks the requirement that needs the most sources. ok is false
+// if self need not stream the partition.
 func strictestRequirement(
 	e *ring.Epoch, self ring.NodeID, p, group int, quorums []ring.Quorums,
 ) (strictest ring.Pull, ok bool) {
@@ -135,7 +136,9 @@ func replicaState(e *ring.Epoch, p, group int, owner bool, need int, markers mar
 	return ReplicaIncoming
 }
 
-// ownerHasData reports whether an owner of partition p in the current layout has all of its data.
+// ownerHasData reports whether this node, a current owner of partition p, has all of the
+// partition's data. It does if the owners have never changed (origin is 0), or if it has streamed
+// the partition from enough sources. need is the required number of sources.
 func ownerHasData(e *ring.Epoch, p, group, need int, markers markerIndex) bool {
 	origin := e.Origin(p, group)
 	return origin == 0 || markers.covers(partitionRange(e, p, group, origin), need)
@@ -199,9 +202,10 @@ func indexMarkers(complete []storage.CompletedTransfer) markerIndex {
 	return out
 }
 
-// covers reports whether the completion markers that record at least need sources cover the entire
-// range. Partitions may have been split or merged since the markers were written, so one marker can
-// cover several ranges and several markers can cover one.
+// covers reports whether the completion markers show that all of rng was streamed from enough
+// sources. need is the required number of sources. Partitions may have been split or merged since
+// the markers were written, so one marker can span several ranges, and one range can span several
+// markers.
 func (m markerIndex) covers(rng storage.Transfer, need int) bool {
 	next := rng.First
 	for _, c := range m[markerKey{rng.Group, rng.OriginEpoch}] {
@@ -228,8 +232,8 @@ type Range struct {
 // Leaves returns the range's first and last Merkle leaves.
 func (r Range) Leaves() (first, last int) { return storage.LeafOf(r.First), storage.LeafOf(r.Last) }
 
-// DroppableRanges returns those of the no longer owned ranges in leftovers that self can safely
-// delete, because their owners have finished streaming them.
+// DroppableRanges returns the ranges in leftovers that self can safely delete, because the new
+// owners have finished streaming them. leftovers is the result of LeftoverRanges.
 func DroppableRanges(e *ring.Epoch, self ring.NodeID, leftovers []Range, facts ring.Facts) []Range {
 	var out []Range
 	for _, r := range leftovers {
@@ -240,8 +244,8 @@ func DroppableRanges(e *ring.Epoch, self ring.NodeID, leftovers []Range, facts r
 	return out
 }
 
-// LeftoverRanges returns the ranges for which self has data but which it does not own in the
-// current or the next layout. It skips partitions whose owners never changed, because a non-owner's
+// LeftoverRanges returns the ranges in which self still stores data although it is neither a
+// current nor a future owner. It skips partitions whose owners never changed, because a non-owner's
 // data there consists only of pending hints.
 func LeftoverRanges(e *ring.Epoch, self ring.NodeID, quorums []ring.Quorums, hasData func(Range) bool) []Range {
 	all := ring.Facts{Complete: func(ring.NodeID, int, int, uint64) bool { return true }}

@@ -25,8 +25,8 @@ type Progress struct {
 	StartTime    time.Time
 	FetchedBytes uint64
 	// BytesLeft estimates the remaining data as unread items times the average item size so far.
-	// Ranges with no reported item count are assumed to be of average size. It is 0 until the first
-	// item arrives.
+	// Ranges with no reported item count are assumed to be of average size. BytesLeft is 0 until
+	// the first item arrives.
 	BytesLeft int64
 }
 

@@ -14,7 +14,8 @@ type job struct {
 	sourcesRead map[ring.NodeID]bool
 	running     bool
 	done        bool
-	// retryAt is the earliest next attempt, and numFailures counts consecutive local failures.
+	// retryAt is the earliest time for the next attempt, and numFailures counts consecutive local
+	// failures.
 	retryAt     time.Time
 	numFailures int
 	// sourceRetryTimes maps sources that cannot serve this range to the time of their next attempt.
@@ -48,8 +49,8 @@ func (j *job) hasEnoughSources(selfUsable bool) bool {
 	return have >= need && (have >= need+j.extraSources || !j.hasUnreadSource())
 }
 
-// numAvailableSources counts the sources that are neither declared lost nor counted in
-// numOptionalDown, including this node if it is a source.
+// numAvailableSources counts the job's sources, including this node if it is one. It excludes
+// sources that were declared lost, and unread optional sources that are down.
 func (j *job) numAvailableSources() int {
 	if j.SelfIsSource {
 		return len(j.Sources) - j.numOptionalDown + 1
@@ -82,7 +83,7 @@ const maxReadsPerSource = 3
 // pickNextRead returns the first job that can run, and the source to read for it. A source
 // qualifies if it is up, has not been read for this job, is not backing off and has fewer than
 // maxReadsPerSource reads in flight. pickNextRead waits for a busy source that is giving up the
-// range (see Task.NumLeavingSources) rather than replace it with another. If nothing is runnable,
+// range (see Task.NumLeavingSources) rather than read a different source. If nothing is runnable,
 // wait is the time until the next backoff expires, or zero.
 func pickNextRead(
 	jobs []*job, activeReads map[ring.NodeID]int, outages map[ring.NodeID]sourceBackoff, isUp func(ring.NodeID) bool,

@@ -16,11 +16,12 @@ var (
 	// ErrRebuilding indicates that the replica is being rebuilt and may be missing data.
 	ErrRebuilding = errors.New(
 		"transfer: this node's replica of the token range is being rebuilt and is not available yet")
-	// ErrDamaged indicates corrupt items, which the reader would otherwise treat as absent.
+	// ErrDamaged indicates that the range has corrupt items. If the source skipped them, the
+	// receiving node would conclude that they do not exist.
 	ErrDamaged = errors.New(
 		"transfer: the token range contains corrupt items and cannot be streamed until they are repaired")
-	// ErrUnknownBucket indicates items of a bucket that the source or the reader has not learned
-	// of.
+	// ErrUnknownBucket indicates that the range has items of a bucket that the source or the
+	// receiving node does not know yet.
 	ErrUnknownBucket = errors.New("transfer: the token range contains items of a bucket that is not yet known to this node")
 )
 

@@ -87,8 +87,8 @@ func (s *Streamer) readSource(ctx context.Context, r *streamRun, task Task, sour
 }
 
 // readSubrange reads the current subrange to its end. It writes checkpoints only if the subrange is
-// the whole range. Other subranges need none: they are small, and once they have been read their
-// Merkle hashes match, so a restarted transfer skips them.
+// the whole range. A smaller subrange needs no checkpoint: once it has been read, its Merkle hash
+// matches the source's, so a restarted transfer skips it. See acceptWatermarks for started.
 func (sr *sourceReader) readSubrange(ctx context.Context, started bool) error {
 	for more, cost := true, int64(0); more; {
 		if err := sr.throttle(ctx, budget.PageRequestCost, int(cost)); err != nil {
@@ -172,8 +172,9 @@ func (sr *sourceReader) readPage(ctx context.Context, started bool) (size int64,
 }
 
 // flush waits until the previous merge is durable, and then starts merging the buffered items. It
-// need not wait for this merge: readers of an item wait for its durability, and checkpoints and
-// completion markers follow the merge in the write-ahead log.
+// need not wait for the new merge, for two reasons. A read of a merged item waits until the item is
+// durable. Checkpoints and completion markers follow the merge in the write-ahead log, so they
+// cannot survive a crash without it.
 func (sr *sourceReader) flush(ctx context.Context, idle bool) error {
 	if err := sr.lastCommit.Wait(ctx); err != nil {
 		return err
@@ -187,10 +188,10 @@ func (sr *sourceReader) flush(ctx context.Context, idle bool) error {
 	return errors.Join(errs...)
 }
 
-// localItems returns the keys and hashes of up to one page of local items after the cursor. Owners
-// mostly hold the same data, and the source omits states whose hash it receives. This is safe even
-// if a local item changes while the request is in flight, because its new state includes the old
-// one.
+// localItems returns the keys and hashes of up to one page of local items after the cursor. The
+// hashes go in the page request, so that the source can omit the states that this node already has.
+// This is safe even if a local item changes while the request is in flight, because its new state
+// includes the old one.
 func (sr *sourceReader) localItems(ctx context.Context) (keys map[string]bool, hashes []uint64, err error) {
 	if sr.localEmpty {
 		return nil, nil, nil
@@ -241,7 +242,8 @@ func (sr *sourceReader) fetch(
 }
 
 // acceptWatermarks validates the source's watermarks and raises the local GC threshold to the
-// source's if necessary. It must run before the page is merged.
+// source's if necessary. It must run before the page is merged. started is false for the source's
+// first reply, whose low watermark is recorded in the checkpoint.
 func (sr *sourceReader) acceptWatermarks(ctx context.Context, remote causal.State, started bool) error {
 	opts := sr.streamer.opts
 	localWatermarks := opts.Store.WatermarksFor(sr.task.Group, sr.task.First)
@@ -320,8 +322,8 @@ func (sr *sourceReader) mergesForPurgedItems(
 	return out, nil
 }
 
-// localKeys returns the bucket's local keys in the subrange, after the cursor and up to and
-// including through. If through is nil, it scans to the end of the subrange.
+// localKeys returns the bucket's local keys that lie in the subrange and satisfy sr.cursor < key <=
+// through. If through is nil, it scans to the end of the subrange.
 func (sr *sourceReader) localKeys(ctx context.Context, bucket uint64, through []byte) (keys [][]byte, err error) {
 	start, end, ok := scanBounds(sr.subrange, bucket, sr.cursor)
 	for ok {

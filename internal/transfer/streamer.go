@@ -18,8 +18,7 @@ type Streamer struct {
 	opts  Options
 	stats progressStats
 	// checkpointBytes is the number of bytes fetched between checkpoints, and the merge batch size
-	// when there is no client traffic. Each range being read holds a small multiple of it in
-	// memory.
+	// when there is no client traffic. Reading one range uses a few times this much memory.
 	checkpointBytes int64
 }
 
@@ -63,7 +62,8 @@ func (s *Streamer) Stream(ctx context.Context, epoch uint64, tasks []Task) error
 	return r.loop(ctx)
 }
 
-// streamRun is the state of one call to Stream. Its mutable fields are owned by that goroutine.
+// streamRun is the state of one call to Stream. Only the goroutine that runs Stream accesses the
+// mutable fields.
 type streamRun struct {
 	streamer       *Streamer
 	epoch          uint64
@@ -153,8 +153,8 @@ func (r *streamRun) allDone() bool {
 	return true
 }
 
-// loadCheckpoints marks the sources that a previous process or epoch read in full, if their
-// checkpoints are still valid.
+// loadCheckpoints restores j.sourcesRead from the checkpoints that are still valid. They record the
+// sources that were read in full before a restart or an epoch change.
 func (r *streamRun) loadCheckpoints(j *job) error {
 	checkpoints, err := r.streamer.opts.Store.TransferLog().Progress(j.Transfer)
 	if err != nil {
@@ -172,7 +172,8 @@ func (r *streamRun) loadCheckpoints(j *job) error {
 
 // isCheckpointValid reports whether a checkpoint can be reused. It must not predate the last change
 // of the range's owners. The local tombstone GC threshold must also not have dropped below the
-// checkpoint's, because data merged under a lower threshold may include deleted versions.
+// threshold recorded in the checkpoint, because data merged under a lower threshold may include
+// deleted versions.
 func (r *streamRun) isCheckpointValid(task Task, checkpoint storage.TransferProgress) bool {
 	return checkpoint.Epoch >= task.OwnersChangedEpoch && checkpoint.Epoch <= r.epoch &&
 		checkpoint.GCThreshold <= r.streamer.opts.Store.WatermarksFor(task.Group, task.First).GCThreshold
@@ -320,7 +321,8 @@ func (r *streamRun) finalizeReadyJobs(ctx context.Context) error {
 }
 
 // checkFinalizeOrReschedule reports whether a job can be marked complete now, and returns its low
-// watermark. If it cannot, checkFinalizeOrReschedule schedules a retry or requires another source.
+// watermark. If the job is not ready, checkFinalizeOrReschedule schedules a retry or requires
+// another source.
 func (r *streamRun) checkFinalizeOrReschedule(
 	ctx context.Context, j *job,
 ) (lowWatermark causal.HLC, ok bool, err error) {
@@ -380,8 +382,8 @@ func (r *streamRun) isLocalReplicaUsable(task Task) (bool, error) {
 	return err == nil && !damaged, err
 }
 
-// maxSourceWatermark returns the highest low watermark among the fully read sources, each as of the
-// start of its read.
+// maxSourceWatermark returns the highest low watermark among the fully read sources. It uses the
+// watermark that each source reported when this node started reading from it.
 func (r *streamRun) maxSourceWatermark(j *job) (lowWatermark causal.HLC, err error) {
 	checkpoints, err := r.streamer.opts.Store.TransferLog().Progress(j.Transfer)
 	for _, checkpoint := range checkpoints {
@@ -392,10 +394,11 @@ func (r *streamRun) maxSourceWatermark(j *job) (lowWatermark causal.HLC, err err
 	return lowWatermark, err
 }
 
-// requireAnotherSource handles a job whose sources all had low watermarks below the local GC
-// threshold. Merges discard old versions from such sources, so the job must fully read one source
-// that has reached the threshold. If no unread source remains, the job reads all of them again,
-// because their watermarks may have advanced.
+// requireAnotherSource makes a job read more, because every source read so far had a low watermark
+// below the local tombstone GC threshold. Merging discards old versions from such a source, since
+// they may have been deleted. To get the old versions that are still live, the job must fully read
+// a source whose watermark has reached the threshold. If no unread source remains, the job reads
+// all sources again, because their watermarks may have advanced.
 func (r *streamRun) requireAnotherSource(ctx context.Context, j *job) error {
 	if j.hasUnreadSource() {
 		j.extraSources++

@@ -9,9 +9,9 @@ import (
 	"github.com/starling-db/starling/storage"
 )
 
-// Tracker caches, for one epoch, the latest epoch that each node has reported and the ranges that
-// it has finished streaming. Both only grow, so a known fact is never queried again. It is safe for
-// concurrent use.
+// Tracker caches the progress of all nodes during one epoch. For each node, it holds the latest
+// epoch that the node reported and the ranges that the node has finished streaming. Progress never
+// reverses, so a cached fact is never queried again. A Tracker is safe for concurrent use.
 type Tracker struct {
 	epoch   *ring.Epoch
 	quorums []ring.Quorums
@@ -29,9 +29,9 @@ func NewTracker(e *ring.Epoch, quorums []ring.Quorums) *Tracker {
 	}
 }
 
-// PendingQueries returns the nodes to query, and the ranges to ask each about, before the current
-// rebalance can commit or the given ranges can be dropped. A node with no ranges is queried only
-// for its epoch.
+// PendingQueries returns the nodes that must still be queried, and the ranges to ask each node
+// about. The answers determine whether the current rebalance can commit and whether the ranges in
+// drop can be deleted. A node with an empty list is asked only for its epoch.
 func (t *Tracker) PendingQueries(drop []Range) map[ring.NodeID][]storage.CompletedTransfer {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -81,14 +81,14 @@ func (t *Tracker) RecordReply(id ring.NodeID, epoch uint64, queried []storage.Co
 }
 
 // StopWaitingForEpoch treats a permanently removed node as if it knew every epoch, so that
-// committing the rebalance does not wait for it to learn the current one.
+// committing the rebalance does not wait for that node to learn the current epoch.
 func (t *Tracker) StopWaitingForEpoch(id ring.NodeID) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	t.nodeEpochs[id] = math.MaxUint64
 }
 
-// Facts returns the nodes' epochs and completed ranges, including later updates, as input for
+// Facts returns a live view of the nodes' epochs and completed ranges, as input for
 // ring.Epoch.MayCommit and MayDrop.
 func (t *Tracker) Facts() ring.Facts {
 	return ring.Facts{
@@ -115,8 +115,8 @@ func (t *Tracker) CommitBlockers() (blockers []ring.Block) {
 	return blockers
 }
 
-// CompletedRangeIndexes returns the indexes of the queried ranges that the completion markers cover
-// with at least the requested number of sources.
+// CompletedRangeIndexes returns the indexes of the ranges in queried that are complete. A range is
+// complete if markers show that it was streamed from at least its NumSources sources.
 func CompletedRangeIndexes(markers, queried []storage.CompletedTransfer) []uint32 {
 	index := indexMarkers(markers)
 	var out []uint32

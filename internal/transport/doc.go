@@ -10,8 +10,8 @@
 // Server is the server side. It passes all requests of a frame to its Handler together, so that
 // their writes can share one storage batch.
 //
-// Each side sends a Hello first and validates the other's. A stream never carries a request between
-// different clusters or to a node other than the intended one.
+// Each side sends a handshake message (Hello) first and validates the other's. A stream never
+// carries a request between different clusters or to a node other than the intended one.
 //
 // A caller observes peer failures as follows:
 //
@@ -23,7 +23,7 @@
 //   - Overload: the peer replies with a PeerError whose reason is OVERLOADED.
 //
 // The transport leaves retries to the caller, with one exception: a read whose reply is too large
-// for the request stream is retried on the bulk stream.
+// for the latency-sensitive stream is retried on the bulk stream.
 //
 // Deadlines and backoff use the monotonic clock of package time, never Options.Now, so that a wrong
 // wall clock cannot shorten a deadline.

@@ -14,8 +14,8 @@ import (
 // errorDomain is the domain of Starling's google.rpc.ErrorInfo details.
 const errorDomain = "starling"
 
-// Reasons for rejecting a Hello, in addition to WRONG_CLUSTER. They are used only between nodes, so
-// they are not in the public Reason enum.
+// Reasons for rejecting a handshake message (Hello), in addition to WRONG_CLUSTER. They are used
+// only between nodes, so they are not in the public Reason enum.
 const (
 	reasonWrongNode     = "WRONG_NODE"
 	reasonWrongProtocol = "WRONG_PROTOCOL"
@@ -88,7 +88,8 @@ func (e *SizeError) Error() string {
 	return fmt.Sprintf("a request of %d bytes exceeds the internode limit of %d bytes", e.Size, e.Limit)
 }
 
-// HelloRefusedError indicates that one side rejected the other's Hello. The request was not sent.
+// HelloRefusedError indicates that one side rejected the other's handshake message (Hello). The
+// request was not sent.
 type HelloRefusedError struct {
 	Peer Peer
 	// Reason is WRONG_CLUSTER, WRONG_NODE, WRONG_PROTOCOL or BAD_HELLO.

@@ -18,7 +18,7 @@ const (
 	idBytes      = 16
 )
 
-// newHello builds the handshake message that self sends to the node with ID to.
+// newHello builds this node's handshake message for the given peer.
 func (o *Options) newHello(self Identity, to NodeID, now time.Time) *pb.Hello {
 	return &pb.Hello{
 		Protocol: protocolVersion, Cluster: self.Cluster, ClusterId: self.ClusterID, Incarnation: self.Incarnation,
@@ -43,8 +43,8 @@ func (w *logPositionTracker) observe(o *Options, position uint64) {
 }
 
 // recordHello reports the clock offset and log position in a peer's handshake message to
-// Options.Clock and Options.LogPositions, and returns a tracker for the peer's log position. at is
-// the local time with which the peer's clock is compared.
+// Options.Clock and Options.LogPositions, and returns a tracker for the peer's log position. The
+// offset is the peer's wall clock minus the local time given in the at parameter.
 func (o *Options) recordHello(h *pb.Hello, at time.Time) logPositionTracker {
 	id := NodeID(h.NodeId)
 	o.Clock.OnClockOffset(id, time.UnixMilli(h.WallMs).Sub(at))

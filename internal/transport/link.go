@@ -19,8 +19,8 @@ const (
 	maxBackoff = 2 * time.Second
 )
 
-// link is a Pool's connection to one peer for one traffic class (latency-sensitive or bulk): the
-// current stream and the reconnect backoff. Pool.mu guards all fields except counters.
+// link is a Pool's connection to one peer for one traffic class (latency-sensitive or bulk). It
+// holds the current stream and the reconnect backoff. Pool.mu guards all fields except counters.
 type link struct {
 	pool *Pool
 	bulk bool

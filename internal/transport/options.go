@@ -24,11 +24,13 @@ type Peer struct {
 	ProcessID uint64
 }
 
-// Identity is the information that a node presents in its Hello.
+// Identity is the information that a node presents in its handshake message (Hello).
 type Identity struct {
 	Cluster string
 	// ClusterID is 16 bytes long, or empty if the node has not joined a cluster yet.
-	ClusterID   []byte
+	ClusterID []byte
+	// Incarnation changes each time an operator recovers the cluster from a lost quorum. Nodes with
+	// different incarnations reject each other.
 	Incarnation uint64
 	NodeID      NodeID
 	Name        string
@@ -61,11 +63,13 @@ type LogPositions interface {
 	// OnPeerPosition is called when a peer reports a write-ahead log position that differs from its
 	// previous one on the same stream. process identifies the peer's process.
 	OnPeerPosition(node NodeID, process, position uint64)
-	// RecordedPeerLog returns the log position that this node last recorded for a peer. It is sent
-	// in each handshake so that the peer can detect a rollback of its own disk.
+	// RecordedPeerLog returns the log position that this node last recorded for a peer. Each
+	// handshake sends this position back to the peer. If the peer's log ends before that position,
+	// the peer knows that its disk was rolled back.
 	RecordedPeerLog(NodeID) *pb.RememberedLog
-	// OnHello is called with the peer's process ID and its record of this node's log, before the
-	// stream carries any request or reply. It may block briefly.
+	// OnHello is called on each handshake, before the stream carries any request or reply. process
+	// is the peer's process ID, and remembered is the log position that the peer recorded for this
+	// node. OnHello may block briefly.
 	OnHello(node NodeID, process uint64, remembered *pb.RememberedLog)
 }
 
@@ -111,8 +115,8 @@ type Limits struct {
 	// ServerInFlight and ServerBytes limit the number and total size of a Server's in-flight
 	// requests across all streams.
 	ServerInFlight, ServerBytes int
-	// QueuedReplyBytes limits the queued replies per stream. Beyond it, large replies are replaced
-	// with an error: OVERLOADED for reads and OUTCOME_UNKNOWN otherwise.
+	// QueuedReplyBytes limits the total size of a stream's queued replies. Above the limit, large
+	// replies are replaced with an error: OVERLOADED for reads and OUTCOME_UNKNOWN otherwise.
 	QueuedReplyBytes int
 }
 
@@ -132,6 +136,6 @@ const (
 	bulkThresholdBytes = 256 << 10
 	// defaultTimeout is the deadline of a call whose context has none.
 	defaultTimeout = 10 * time.Second
-	// connectTimeout limits a connection attempt, including the Hello exchange.
+	// connectTimeout is the timeout for a connection attempt, including the handshake.
 	connectTimeout = 3 * time.Second
 )

@@ -43,8 +43,8 @@ type responder struct {
 	dequeued chan struct{} // signals the reader that replyQueue has shrunk
 }
 
-// queuedReply is a reply that waits for the writer. If request is non-nil, it holds an in-flight
-// slot until the reply is sent.
+// queuedReply is a reply that waits for the writer. If request is non-nil, the request holds an
+// in-flight slot until the reply is sent.
 type queuedReply struct {
 	reply   *pb.PeerReply
 	size    int
@@ -63,8 +63,9 @@ func newResponder(s *Server, st serverStream, bulk bool) *responder {
 	if p, ok := peer.FromContext(st.Context()); ok {
 		rs.from.Addr = p.Addr.String()
 	}
-	// Derive the context from the server's. gRPC cancels the stream's own context only after
-	// responder.run returns, so that context cannot be used to make it return.
+	// Derive the context from the server's context, so that closing the server makes responder.run
+	// return. The gRPC stream's context would not work, because gRPC cancels it only after run
+	// returns.
 	rs.ctx, rs.cancel = context.WithCancel(s.ctx)
 	return rs
 }

@@ -53,7 +53,8 @@ const (
 	workerIdleTimeout = 5 * time.Second
 )
 
-// NewServer returns a Server that offers each request to q first and passes the rest to h.
+// NewServer returns a Server that offers each request to the inline handler q first. Requests that
+// q declines go to h.
 func NewServer(o Options, q InlineHandler, h Handler) *Server {
 	s := &Server{
 		opts:          o,
@@ -100,7 +101,7 @@ func (s *Server) isClosing() bool {
 // Close shuts the server down gracefully. It rejects new streams, answers new requests with
 // NOT_READY, and waits until in-flight requests are answered or ctx is done, in which case it
 // returns ctx.Err(). In both cases it then ends all streams and waits for all goroutines, including
-// handlers. Call it before stopping the gRPC server.
+// handlers. Call Close before stopping the gRPC server.
 func (s *Server) Close(ctx context.Context) error {
 	s.mu.Lock()
 	s.closing = true

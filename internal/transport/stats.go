@@ -26,8 +26,8 @@ type Stats struct {
 	BytesSent, BytesReceived uint64
 }
 
-// Stats returns the statistics of the bulk links if bulk is true, and otherwise of the request
-// links.
+// Stats returns the statistics of the bulk links if bulk is true, and otherwise of the
+// latency-sensitive links.
 func (p *Pool) Stats(bulk bool) (st Stats) {
 	p.mu.Lock()
 	defer p.mu.Unlock()

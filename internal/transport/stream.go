@@ -37,7 +37,7 @@ type stream struct {
 	closeErr         error // non-nil once the stream rejects new calls
 	queue            []*call
 	inFlightCalls    map[uint64]*call // in-flight calls by ID
-	outstandingBytes int              // total size of the calls in queue and pending
+	outstandingBytes int              // size of all queued and in-flight calls
 	lastID           uint64
 	expiryTimer      *time.Timer
 	nextExpiry       time.Time // deadline that expiryTimer is set for, or zero

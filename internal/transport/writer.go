@@ -38,14 +38,14 @@ func (s *stream) writeLoop(st clientStream) error {
 	}
 }
 
-// logPositionReportDelay is the time after sending a write request at which an idle stream reports
-// this node's write-ahead log position with a ping. Usually the next frame carries the position
-// sooner.
+// logPositionReportDelay is how long a stream waits after a write request before it reports this
+// node's write-ahead log position in a ping. Peers record the position to detect disk rollbacks.
+// Every frame carries the position, so a busy stream needs no ping.
 const logPositionReportDelay = 50 * time.Millisecond
 
 // isWrite reports whether r asks the peer for a write that this node also records in its own
-// write-ahead log. That includes CASPaxos votes, except those with an unspecified kind, which only
-// read.
+// write-ahead log. CASPaxos vote requests count as writes, except that VOTE_KIND_UNSPECIFIED
+// denotes a read.
 func isWrite(r *pb.PeerRequest) bool {
 	return r.GetWrite() != nil || r.GetWriteBatch() != nil ||
 		r.GetVote().GetKind() != pb.VoteKind_VOTE_KIND_UNSPECIFIED
@@ -80,8 +80,8 @@ func (s *stream) nextBatch(idle <-chan time.Time) []*pb.PeerRequest {
 	return nil
 }
 
-// takeBatch moves up to one frame of calls from queue to pending and marks them as sent. It fails
-// calls that have already expired.
+// takeBatch moves up to one frame of calls from s.queue to s.inFlightCalls and marks them as sent.
+// It fails calls that have already expired.
 func (s *stream) takeBatch() []*pb.PeerRequest {
 	var completed completedCalls
 	defer completed.runCallbacks()

@@ -11,7 +11,7 @@ import (
 	"github.com/starling-db/starling/internal/timespan"
 )
 
-// action holds the fields of an action other than its item.
+// action holds the JSON fields of one transaction action, except for the bucket and key.
 type action struct {
 	op, ttl, fence      *string
 	ifVersion, context  *string
@@ -92,7 +92,8 @@ func (a *action) conditions() ([]client.CallOption, error) {
 	return all, cmp.Or(versionErr, contextErr, valueErr)
 }
 
-// optional returns the option of a field, or no options if the field is absent.
+// optional parses the text of an optional JSON field into a call option. It returns no options if
+// text is nil, which means that the field is absent.
 func optional(text *string, parse func(string) (client.CallOption, error)) ([]client.CallOption, error) {
 	if text == nil {
 		return nil, nil
@@ -137,9 +138,10 @@ func parseHex(text string) (uint64, bool) {
 	return n, err == nil && len(text) == 16
 }
 
-// parseContext never yields the zero context, which would make the action unconditional.
+// parseContext parses a causal context into a write condition. It rejects the zero context, which
+// would make the action unconditional.
 func parseContext(text string) (client.CallOption, error) {
-	if text == "none" { // the HTTP API's context that covers no versions
+	if text == "none" { // in the HTTP API, the context of a read that found no versions
 		return client.IfAbsent(), nil
 	}
 	seen, err := client.ParseContext(text)

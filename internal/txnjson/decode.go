@@ -15,8 +15,9 @@ import (
 // duplicate fields and null. Each of those could silently drop a condition.
 type decoder struct{ *json.Decoder }
 
-// fields maps the names of an object's fields to their destinations: an element, or a pointer to a
-// *string, *int64, *bool or []byte that stays nil if the field is absent.
+// fields maps the field names of a JSON object to their destinations. For a list, the destination
+// is a function of type element. For a scalar, it is a pointer to a variable of type *string,
+// *int64, *bool or []byte. That variable stays nil if the field is absent.
 type fields map[string]any
 
 // element decodes one element of a list.
@@ -128,7 +129,8 @@ func hasUnpairedSurrogate(raw []byte) bool {
 	return bytes.ContainsRune(validEscape.ReplaceAll(raw, nil), '\\')
 }
 
-// byteField is a byte string that is given as text in the field NAME, or in NAME_base64.
+// byteField is a byte string that JSON input can supply in either of two fields: as text (such as
+// "value") or as base64 ("value_base64").
 type byteField struct {
 	name   string
 	text   *string
@@ -139,7 +141,7 @@ func (f *byteField) addTo(all fields, name string) {
 	f.name, all[name], all[name+"_base64"] = name, &f.text, &f.binary
 }
 
-// bytes returns nil if both fields are absent.
+// bytes returns the value from the text field or the base64 field, or nil if both are absent.
 func (f *byteField) bytes() ([]byte, error) {
 	switch {
 	case f.text == nil:

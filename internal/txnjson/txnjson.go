@@ -9,7 +9,8 @@ import (
 	"github.com/starling-db/starling/client"
 )
 
-// maxItems repeats the server's limit, so that many tiny elements cannot exhaust memory.
+// maxItems equals the server's limit on items per transaction. The parser enforces it too, so that
+// a list of many tiny elements cannot exhaust memory.
 const maxItems = 100
 
 // Write is a parsed transaction.

@@ -12,8 +12,8 @@ const parallelForConcurrency = 64
 // return.
 func ParallelFor(n int, f func(int)) { New(0, 0).ParallelFor(n, f) }
 
-// ParallelFor is like the package-level ParallelFor but runs on the pool's workers, whose stacks
-// have already grown.
+// ParallelFor is like the package-level ParallelFor but runs on the pool's workers, which avoids
+// the cost of growing new goroutine stacks.
 func (p *Pool) ParallelFor(n int, f func(int)) {
 	var next atomic.Int64
 	var running sync.WaitGroup

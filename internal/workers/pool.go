@@ -34,9 +34,9 @@ type Pool struct {
 // goroutine. Its capacity is 1, so sending to an idle worker never blocks.
 type worker chan func()
 
-// New returns an empty pool that retains at most max goroutines and stops each after it has been
-// unused for one to two times the idle duration. If max or idle is zero, Go behaves like a go
-// statement.
+// New returns an empty pool that retains at most max goroutines. An unused goroutine stops after a
+// time between idle and 2*idle. If max or idle is zero, Pool.Go starts a new goroutine on each
+// call.
 func New(max int, idle time.Duration) *Pool {
 	if idle <= 0 {
 		max = 0

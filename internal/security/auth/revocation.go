@@ -12,17 +12,18 @@ import (
 )
 
 const (
-	// maxRevokedTokens limits the stored revocations. Users without the admin permission can fill
-	// only half of the list, and each only maxRevokedTokensPerUser entries, so that they cannot
-	// prevent an administrator from revoking a token. A merge ignores the limits, because it must
-	// not lose a revocation.
+	// maxRevokedTokens limits the list of revoked tokens. Users without the admin permission can
+	// together fill only half of the list, and can revoke only maxRevokedTokensPerUser tokens per
+	// user. Space therefore remains for an administrator's revocations. Merging another node's list
+	// ignores both limits, because a merge must not lose a revocation.
 	maxRevokedTokens        = 10_000
 	maxRevokedTokensPerUser = 100
-	// revocationRetention is how long a revocation outlives its token. It far exceeds the clock
-	// offset that nodes tolerate.
+	// revocationRetention is how long a revocation is kept after the token has expired. It far
+	// exceeds the clock offset that nodes tolerate.
 	revocationRetention = time.Hour
-	// maxTokenAncestors limits a chain of tokens that were each created with the previous one, so
-	// that a token fits in maxTokenLen.
+	// maxTokenAncestors limits the number of ancestors that a token lists, so that the token fits
+	// in maxTokenLen. If a caller authenticates with token A to create token B, then A and all of
+	// A's ancestors are ancestors of B.
 	maxTokenAncestors = 16
 )
 
@@ -129,8 +130,8 @@ func (m *Manager) ResolveTokenID(text string, byAdmin bool, now time.Time) (stri
 }
 
 // RevokeToken invalidates the token with the given ID and all tokens that descend from it. byAdmin
-// selects the higher limit on stored revocations. It is idempotent. All members must support
-// revocations, because older releases drop them.
+// selects the higher limit on stored revocations. RevokeToken is idempotent. All members must
+// support revocations, because older releases drop them.
 func (m *Manager) RevokeToken(text string, byAdmin bool) error {
 	id, ok := parseTokenID(text)
 	if !ok {
@@ -167,16 +168,16 @@ func (d *Document) hasCapacityToRevoke(user string, byAdmin bool) bool {
 // not persisted, so a node whose clock jumped ahead regains the revocations from its peers.
 func (m *Manager) DropExpiredRevocations(now time.Time) error {
 	return m.update(func(d *Document) (*Document, error) {
-		// Truncation makes all nodes drop a revocation at about the same time.
+		// Rounding down to the minute makes all nodes drop a revocation at about the same time.
 		m.revocationCutoffMs = now.Add(-revocationRetention).Truncate(time.Minute).UnixMilli()
 		return d.withoutRevocationsBefore(m.revocationCutoffMs)
 	})
 }
 
-// withoutRevocationsBefore returns d without the revocations of tokens that expire before cutoffMs,
-// or d itself if it has none.
+// withoutRevocationsBefore returns d without the revocations of tokens that expire before cutoffMs.
+// If there is nothing to remove, it returns d itself.
 func (d *Document) withoutRevocationsBefore(cutoffMs int64) (*Document, error) {
-	// IDs start with the expiration time in fixed-width hex, so they are sorted by it.
+	// IDs start with the expiration time in fixed-width hex, so the list is in expiration order.
 	expired, _ := slices.BinarySearch(d.revokedTokens, fmt.Sprintf("%012x", cutoffMs))
 	if expired == 0 {
 		return d, nil

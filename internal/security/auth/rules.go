@@ -45,7 +45,7 @@ func (check *permissionCheck) requireCluster(right pb.Right) {
 	check.require(Requirement{Right: right})
 }
 
-// requireSelfOrAdmin requires the admin permission unless the caller is user.
+// requireSelfOrAdmin requires the admin permission unless the caller is the named user.
 func (check *permissionCheck) requireSelfOrAdmin(user string) {
 	if user != check.user {
 		check.requireCluster(pb.Right_RIGHT_ADMIN)
@@ -151,8 +151,9 @@ func activityRule(r *pb.GetActivityRequest, check *permissionCheck) {
 	}
 }
 
-// transactRule requires the permissions of each action. A rejection reveals the item's state, so
-// every action needs the read permission. A request without actions reveals only the caller's own token.
+// transactRule requires the permissions for each action of a transaction. Every action needs the
+// read permission, because a rejected transaction reveals the item's state. A request without
+// actions needs no permission: it only looks up the caller's own idempotency token.
 func transactRule(r *pb.TransactRequest, check *permissionCheck) {
 	for _, a := range r.GetActions() {
 		switch {
@@ -165,15 +166,16 @@ func transactRule(r *pb.TransactRequest, check *permissionCheck) {
 	}
 }
 
-// LocalReadMethod is the pseudo-method for reading a node's local replica in a client-coordinated
-// read. Such requests occur only within sessions.
+// LocalReadMethod is the method name under which client-coordinated reads are authorized. It is not
+// a real gRPC method, because these reads occur only inside a KV.Session stream.
 const LocalReadMethod = pb.KV_Session_FullMethodName + "/own"
 
-// UploadMethod is the pseudo-method for sending a large body to the HTTP API. Its request is an Upload.
+// UploadMethod is the method name under which the HTTP API authorizes receiving a large request
+// body. It is not a real gRPC method. Its request type is Upload.
 const UploadMethod = "Upload"
 
-// Upload describes a request whose keys are not yet known. It requires Right on any part of Bucket,
-// or of any bucket if Bucket is empty.
+// Upload describes an HTTP request whose body has not been read, so its item keys are unknown. The
+// user must have Right on at least part of Bucket. If Bucket is empty, any bucket suffices.
 type Upload struct {
 	Right  pb.Right
 	Bucket string
@@ -318,8 +320,9 @@ var rules = map[string]rule{
 		check.requireSelfOrAdmin(r.GetUser())
 	}),
 	pb.Cluster_RevokeToken_FullMethodName: requestRule(func(r *pb.RevokeTokenRequest, check *permissionCheck) {
-		// An ID can be made up, so it proves nothing. A caller that presents a valid token needs no
-		// permission, because it could authenticate as the token's user. Manager.ResolveTokenID
+		// The Token field holds either a token or a token ID. Anyone can construct an ID, so
+		// revoking by ID requires admin. A caller that presents a valid token needs no permission,
+		// because the caller could authenticate as the token's user anyway. Manager.ResolveTokenID
 		// checks that the token is valid.
 		if IsTokenID(r.GetToken()) {
 			check.requireCluster(pb.Right_RIGHT_ADMIN)
@@ -339,7 +342,8 @@ var rules = map[string]rule{
 
 	UploadMethod: requestRule(uploadRule),
 
-	// The routes of the HTTP API. As in a session, each call that a route makes is checked separately.
+	// Any user may reach the routes of the HTTP API. Their handlers make RPCs, and each RPC is
+	// checked against its own rule above.
 	"GET /v1/buckets/{bucket}/items/{key}":             anyUser,
 	"PUT /v1/buckets/{bucket}/items/{key}":             anyUser,
 	"DELETE /v1/buckets/{bucket}/items/{key}":          anyUser,

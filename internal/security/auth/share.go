@@ -29,10 +29,13 @@ type SyncerOptions struct {
 // Syncer makes the Documents of all nodes converge. Nodes advertise the fingerprints (hashes) of
 // their Documents, and the Syncer fetches and merges those that differ from the local one.
 type Syncer struct {
-	opts           SyncerOptions
-	fetcher        *propagation.Fetcher
-	mu             sync.Mutex
-	fingerprints   map[ring.NodeID]uint64
+	opts    SyncerOptions
+	fetcher *propagation.Fetcher
+	mu      sync.Mutex
+	// fingerprints holds the fingerprint that each live node last advertised.
+	fingerprints map[ring.NodeID]uint64
+	// sharesDocument records whether a node's last fingerprint was nonzero, even if the node is
+	// down.
 	sharesDocument map[ring.NodeID]bool
 }
 

@@ -66,8 +66,8 @@ func digestPassword(password secret.Text, version uint64) passwordDigest {
 	return sha256.Sum256(fmt.Appendf(nil, "%x %s", salt, password.Reveal()))
 }
 
-// isRepeat reports whether src is retrying its most recent wrong password. Such an attempt reveals
-// nothing new and does not count as a failure.
+// isRepeat reports whether src is retrying its most recent wrong password. Such an attempt teaches
+// a password guesser nothing new and does not count as a failure.
 func (g *loginThrottle) isRepeat(src loginSource, digest passwordDigest) bool {
 	g.mu.Lock()
 	defer g.mu.Unlock()

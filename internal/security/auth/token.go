@@ -88,9 +88,9 @@ func (m *Manager) NewToken(user string, now time.Time, ttl time.Duration) (Token
 	return m.NewChildToken(user, "", now, ttl)
 }
 
-// NewChildToken is like NewToken for a caller that authenticated with the token parent, if parent
-// is not empty. Revoking parent also revokes the new token. The caller must ensure that the new
-// token does not outlive parent, because the revocation is dropped after parent expires.
+// NewChildToken is like NewToken, but records parent, the token with which the user authenticated.
+// parent may be empty. Revoking parent also revokes the new token. The caller must ensure that the
+// new token does not outlive parent, because parent's revocation is dropped after parent expires.
 func (m *Manager) NewChildToken(user, parent string, now time.Time, ttl time.Duration) (Token, error) {
 	if err := validateUserName(user); err != nil {
 		return Token{}, err

@@ -2,8 +2,8 @@
 //
 // A Manager polls a directory, so new certificates take effect without a restart. The node uses the
 // certificate in that directory if there is one. Otherwise, if the directory has the CA key, the
-// node issues and renews its own certificate in memory. Without either, it enrolls with a join
-// token at a node that has the CA key.
+// node issues and renews its own certificate in memory. If the directory has neither, the node
+// enrolls: it presents a join token to a node that has the CA key and receives a certificate.
 package certs
 
 import (
@@ -40,8 +40,8 @@ const (
 
 const (
 	// selfIssuedTTL is the lifetime of a certificate that a node issues to itself. It is renewed
-	// after renewAfter, when 30 days remain. That must be well before the 14 days at which
-	// starling doctor and the alert rules warn.
+	// after renewAfter, when 30 days remain. starling doctor and the alert rules warn when 14 days
+	// remain, so renewal must happen well before then.
 	selfIssuedTTL = issuedCertTTL
 	renewAfter    = selfIssuedTTL / 3 * 2
 	// reloadInterval is how often the directory is checked for changes.
@@ -348,8 +348,8 @@ func (k *Manager) PeerTLS(optional bool) *tlsconn.Layer {
 		Client: client}
 }
 
-// ClientTLS returns the TLS layer for a client-facing port, with protocol as its ALPN name. A
-// client may present a certificate of a user or of one of the other given kinds. Plaintext
+// ClientTLS returns the TLS layer for a client-facing port, with protocol as its ALPN name. The
+// layer accepts user certificates and the kinds of certificate listed in others. Plaintext
 // connections are accepted too, so that their calls can be rejected with an explanation.
 func (k *Manager) ClientTLS(protocol string, others ...identity.Kind) *tlsconn.Layer {
 	server := k.serverConfig(tls.RequestClientCert, append([]identity.Kind{identity.User}, others...)...)

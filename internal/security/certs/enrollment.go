@@ -34,8 +34,10 @@ const (
 	// starts after two thirds of the lifetime, so the issuers may be unavailable for the last
 	// third.
 	issuedCertTTL = 90 * 24 * time.Hour
-	// MaxTokenTTL is the maximum lifetime of a join token. Issuers also use it to tell join tokens
-	// from regular certificates: under the name of a removed node, they accept only a join token.
+	// MaxTokenTTL is the maximum lifetime of a join token. A join token contains a certificate,
+	// which issuers distinguish from a regular certificate by this short lifetime. The distinction
+	// matters when the requester has the name of a removed node: issuers then accept only a join
+	// token.
 	MaxTokenTTL = 7 * 24 * time.Hour
 	// signTimeout limits the signing exchange with one issuer.
 	signTimeout = 5 * time.Second
@@ -148,9 +150,9 @@ func (k *Manager) refreshEnrollment(ctx context.Context, current *enrollment, to
 	return &enrollment{ticket, current.tokenHash}, err
 }
 
-// saveEnrollment persists h, or deletes the stored enrollment if h is nil. A node deletes it after
-// switching to certificate files. Otherwise, the node would revert to the old enrollment whenever
-// its certificate directory was briefly empty.
+// saveEnrollment persists h, or deletes the stored enrollment if h is nil. A node deletes its
+// enrollment after switching to certificate files. Otherwise, the node would revert to the old
+// enrollment whenever its certificate directory was briefly empty.
 func (k *Manager) saveEnrollment(h *enrollment) error {
 	var text []byte
 	if h != nil {
@@ -276,7 +278,7 @@ func (k *Manager) renewTicketFrom(ctx context.Context, addr string, t identity.T
 }
 
 // verifyIssued checks that an already trusted CA signed the new certificate. This proves that the
-// issuer holds the CA key, so that other nodes cannot introduce new CAs.
+// issuer holds the CA key. A node without that key therefore cannot make this node trust new CAs.
 func (k *Manager) verifyIssued(next identity.Ticket, trustedCAs []byte) error {
 	trust, err := k.parseTrust(trustedCAs)
 	if err != nil {

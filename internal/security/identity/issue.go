@@ -86,8 +86,8 @@ func (a *Authority) Cluster() string {
 // caNamePrefix starts the common name of every CA that NewAuthority creates.
 const caNamePrefix = "Starling CA of "
 
-// ClusterName returns the cluster for which NewAuthority created all of the CAs. It returns "" if
-// they belong to different clusters or another tool created one of them.
+// ClusterName returns the cluster name that NewAuthority recorded in the given CA certificates. It
+// returns "" if the names differ or if another tool created any of the certificates.
 func ClusterName(authorities []*x509.Certificate) (cluster string) {
 	for i, cert := range authorities {
 		name, ok := strings.CutPrefix(cert.Subject.CommonName, caNamePrefix)
@@ -133,15 +133,15 @@ func (a *Authority) HasSigned(cert *x509.Certificate) bool {
 }
 
 // ShouldRenew reports whether the presented certificate is due for renewal: this CA signed it, less
-// than a third of ttl remains until it expires, and the CA expires later than it does.
+// than a third of ttl remains until it expires, and the CA expires later than the certificate.
 func (a *Authority) ShouldRenew(presented *x509.Certificate, now time.Time, ttl time.Duration) bool {
 	return a.HasSigned(presented) && presented.NotAfter.Sub(now) < ttl/3 && presented.NotAfter.Before(a.cert.NotAfter)
 }
 
-// Renew issues the successor of a node's certificate for a public key from NewKey. It copies the
-// name and hosts, so the requester cannot change its identity. This CA must have signed the
-// presented certificate, because a stolen one would otherwise survive CA rotation. The caller is
-// responsible for all other checks.
+// Renew issues a certificate to replace the one that a node presented. publicKey comes from NewKey.
+// Renew copies the name and hosts, so the requester cannot change its identity. This CA must have
+// signed the presented certificate, because a stolen one would otherwise survive CA rotation. The
+// caller is responsible for all other checks.
 func (a *Authority) Renew(
 	presented *x509.Certificate, publicKey []byte, now time.Time, ttl time.Duration,
 ) ([]byte, error) {

@@ -14,7 +14,7 @@ import (
 )
 
 const (
-	// PropagationDelay is the time that a new key has to reach all nodes before it becomes active.
+	// PropagationDelay is how long a new key stays inactive, so that it can reach all nodes first.
 	PropagationDelay = time.Minute
 	// SecretSize is the size of a secret in bytes.
 	SecretSize = 32
@@ -47,7 +47,7 @@ func (k Key) Derive(purpose string) []byte {
 
 func (k Key) activatesAt() time.Time { return time.UnixMilli(k.CreatedMs).Add(PropagationDelay) }
 
-// Ring is an immutable list of a cluster's keys, newest first.
+// Ring is a key ring: an immutable list of a cluster's keys, newest first.
 type Ring []Key
 
 // Union returns the union of r and keys, limited to the newest maxKeys. The result does not depend

@@ -11,9 +11,9 @@ import (
 // redacted is printed in place of every secret.
 const redacted = "[secret]"
 
-// Text is a secret string. It stores the string behind a pointer for the case that a Text is an
-// unexported field of another struct. Package fmt cannot call Format on such a field, and then
-// prints only the pointer's address.
+// Text is a secret string. If a Text is an unexported field of another struct, package fmt cannot
+// call Format and prints the field's contents instead. Text therefore holds a pointer, of which fmt
+// prints only the address.
 type Text struct{ text *string }
 
 // New wraps text as a secret.

@@ -1,5 +1,6 @@
-// Package tlsconn adds TLS to connections. A port can accept both TLS and plaintext, detected by
-// the first byte of each connection, so a cluster can migrate between them without a second port.
+// Package tlsconn adds TLS to connections. A port can accept both TLS and plaintext, because the
+// first byte of a connection shows which is in use. A cluster can therefore turn TLS on or off
+// without a second port.
 //
 // A nil *Layer uses only plaintext.
 package tlsconn

@@ -66,7 +66,8 @@ func (l *Layer) Accept(raw net.Conn) (*Conn, error) {
 	return c, nil
 }
 
-// StillTrusts reports whether the peer of a connection from Dial would pass verification now.
+// StillTrusts reports whether the peer's certificate would still pass verification. c must come
+// from Dial.
 func (l *Layer) StillTrusts(c *Conn) bool {
 	if l == nil || c == nil || !c.UsesTLS {
 		return true

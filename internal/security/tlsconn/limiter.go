@@ -9,8 +9,8 @@ import (
 	"time"
 )
 
-// HandshakeLimiter limits concurrent TLS handshakes, so that unauthenticated clients cannot take
-// the CPU from requests.
+// HandshakeLimiter limits concurrent TLS handshakes, so that unauthenticated clients cannot starve
+// requests of CPU time.
 //
 // A handshake holds a slot only while it computes, not while it waits for the peer. Otherwise, a
 // few stalled handshakes would lock out all clients. The port's connection limit and deadlines

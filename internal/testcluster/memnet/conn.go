@@ -39,8 +39,8 @@ func (n *Network) listen(at netip.AddrPort) (*listener, error) {
 	return l, nil
 }
 
-// DialTCP connects the host from to addr. If either direction is cut, it blocks until the link is
-// restored or ctx is done.
+// DialTCP opens a connection to addr. from is the IP address of the dialing host. If traffic is
+// blocked in either direction, DialTCP waits until the link is restored or ctx is done.
 func (n *Network) DialTCP(ctx context.Context, from, addr string) (net.Conn, error) {
 	to, err := netip.ParseAddrPort(addr)
 	if err != nil {

@@ -163,7 +163,8 @@ func (n *Network) WaitToDeliver(from, to string, done <-chan struct{}) error {
 	return pause(delay, done)
 }
 
-// isCut reports whether a link is cut. The channel is closed at the next link change.
+// isCut reports whether traffic on a link is blocked. The channel is closed at the next link
+// change.
 func (n *Network) isCut(l link) (bool, <-chan struct{}) {
 	n.mu.Lock()
 	defer n.mu.Unlock()

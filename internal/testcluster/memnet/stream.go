@@ -128,8 +128,8 @@ func (s *stream) readArrived(b []byte) (n int) {
 	return n
 }
 
-// await blocks until the time until, or until wake or linkChanged is closed. It returns
-// os.ErrDeadlineExceeded if deadline passes first. Zero times are ignored.
+// await blocks until wake or linkChanged is closed, or the clock reaches the until argument. It
+// returns os.ErrDeadlineExceeded if deadline passes first. Zero times are ignored.
 func await(deadline, until time.Time, wake, linkChanged <-chan struct{}) error {
 	var timer <-chan time.Time
 	at := until

@@ -86,7 +86,8 @@ func (n *Network) send(from, to netip.AddrPort, b []byte) {
 	n.deliver(from, to, b)
 }
 
-// deliver queues a packet at the transport now listening on to, if any. The caller must hold n.mu.
+// deliver queues a packet at the transport now listening on the destination address, if there is
+// one. The caller must hold n.mu.
 func (n *Network) deliver(from, to netip.AddrPort, b []byte) {
 	t := n.transports[to]
 	if t == nil {

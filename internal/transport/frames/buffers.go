@@ -9,7 +9,8 @@ import (
 
 const (
 	// Buffers of 2^minBufferLog2 to 2^maxBufferLog2 bytes are pooled. The maximum must not exceed
-	// wire.MaxCopiedBytes, because decoded messages alias larger buffers.
+	// wire.MaxCopiedBytes: a message decoded from a larger buffer may point into that buffer, so
+	// the buffer cannot be reused.
 	minBufferLog2 = 10
 	maxBufferLog2 = 20
 )

@@ -136,8 +136,9 @@ func encode(m proto.Message) (mem.BufferSlice, error) {
 	return mem.BufferSlice{mem.NewBuffer(b, &buffers)}, nil
 }
 
-// encodeWithoutCopying marshals a frame into buffers that alias its large item states. Encoded states
-// are immutable, and the messages to all replicas share one.
+// encodeWithoutCopying marshals a frame into buffers that point to the frame's large item states
+// instead of copying them. This is safe because an encoded state is immutable, and it lets the
+// messages to all replicas share the same bytes.
 func encodeWithoutCopying(m proto.Message) (data mem.BufferSlice, err error) {
 	parts, err := wire.EncodeParts(m)
 	for _, part := range parts {
@@ -195,8 +196,9 @@ func WalkFields(b []byte, maxCount int, visit func(num protowire.Number, field [
 	return nil
 }
 
-// BatchSize returns the number and total size of the leading messages in waiting that fit in one
-// frame of at most maxCount messages and maxBytes bytes. An oversized message gets its own frame.
+// BatchSize returns how many messages from the front of the waiting queue fit in one frame, and
+// their total size. A frame holds at most maxCount messages and maxBytes bytes, except that an
+// oversized message gets its own frame.
 func BatchSize[M any](waiting []M, maxCount, maxBytes int, size func(M) int) (count, total int) {
 	for _, m := range waiting {
 		next := size(m)

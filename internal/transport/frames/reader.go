@@ -20,11 +20,12 @@ type transportStream interface {
 	RecvCompress() string
 }
 
-// MessageReader receives the messages of an incoming gRPC call in two steps, so that a server can
-// reserve memory after it has learned a message's size. Until the second step, flow control limits
-// the sender to the stream's window. gRPC's RecvMsg cannot do that: it buffers the whole message.
+// MessageReader receives the messages of an incoming gRPC call in two steps: NextSize and then
+// ReadBody. A server can reserve memory for the message in between. Until ReadBody is called, flow
+// control limits the sender to the stream's window. gRPC's RecvMsg cannot do that: it buffers the
+// whole message.
 //
-// Each call of NextSize must be followed by ReadBody, unless the call ends. NextSize and ReadBody
+// Each call of NextSize must be followed by ReadBody, unless the RPC ends. NextSize and ReadBody
 // return gRPC status errors, or the error that broke the connection.
 type MessageReader struct {
 	stream transportStream

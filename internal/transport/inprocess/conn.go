@@ -1,6 +1,6 @@
 // Package inprocess lets a generated gRPC client call a service in the same process, without a
 // network connection. The web console and the HTTP API use it to call their own node. A handler
-// sees the values of the caller's context, which therefore identify the caller.
+// receives the caller's context, so context values can carry the caller's identity.
 package inprocess
 
 import (

@@ -13,8 +13,9 @@ import (
 // Scope keeps the memory quota of large unary replies until the caller has finished using them.
 // Without a Scope, the quota is released when the call returns.
 //
-// Once a Scope holds a quota, further unary calls in it fail with ResourceExhausted and have no
-// effect. A caller therefore cannot accumulate large replies, or wait for memory that it holds itself.
+// Once a Scope holds the quota of one reply, further unary calls in the Scope fail with
+// ResourceExhausted and have no effect. This keeps a caller from accumulating large replies, and
+// from deadlocking by waiting for quota that the same caller holds.
 type Scope struct {
 	mu   sync.Mutex
 	held []*frames.TrackedMessage

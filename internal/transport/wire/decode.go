@@ -7,9 +7,9 @@ import (
 )
 
 // Unmarshal is equivalent to proto.Unmarshal. The fields of one request or reply share memory, but
-// different requests and replies never do, so retaining a key or value pins only its own message.
-// The exception is a request or reply above MaxCopiedBytes, which may alias b. The caller must
-// therefore not reuse a b above that size.
+// different requests and replies never do, so retaining a key or value keeps only that one request
+// or reply in memory. The exception is a request or reply above MaxCopiedBytes, which may alias b.
+// The caller must therefore not reuse b if it is longer than MaxCopiedBytes.
 func Unmarshal(b []byte, m proto.Message) error {
 	proto.Reset(m)
 	r := reader{b: b}

@@ -1,8 +1,9 @@
 // Package wire is a specialized protobuf codec for the messages that make up nearly all traffic:
 // internode frames with reads, writes and votes, client session frames with gets and puts, and
 // their replies. Clients encode session requests individually. The package uses the generated
-// types, and its output is byte-for-byte that of proto.Marshal. The standard codec is table-driven
-// and allocates every message and bytes field; this one needs two allocations per request or reply.
+// types, and its output is byte-for-byte that of proto.Marshal. The standard codec allocates once
+// for every nested message and every bytes field; this package needs two allocations per request or
+// reply.
 //
 // Everything else falls back to the standard codec, one message at a time: other request types,
 // errors, unknown or duplicate fields, and malformed input. The standard codec therefore decides

@@ -26,8 +26,9 @@ func Encode(b []byte, m proto.Message) error {
 	return w.err
 }
 
-// EncodeParts returns the encoding of m as consecutive parts. It does not copy large item states: a
-// part aliases each of them, so they must not be modified while the parts are in use.
+// EncodeParts returns the encoding of m as a list of slices to be sent in order. A large item state
+// is not copied, but becomes one of the slices. The caller must not modify such states while the
+// slices are in use.
 func EncodeParts(m proto.Message) ([][]byte, error) {
 	sizer := writer{borrow: true}
 	sizer.encode(m)

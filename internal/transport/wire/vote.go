@@ -6,7 +6,8 @@ import (
 	pb "github.com/starling-db/starling/proto/starling/v1"
 )
 
-// voteTag is the protobuf tag of the CASPaxos vote (field 100) in PeerRequest and PeerReply.
+// voteTag is the protobuf tag of the CASPaxos vote (field 100) in PeerRequest and PeerReply. It is
+// 100<<3|lengthDelimited, encoded as a two-byte varint.
 var voteTag = []byte{100<<3&0x7f | lengthDelimited | 0x80, 100 >> 4}
 
 // consumeVoteTag is like consumeTag for the two-byte voteTag.

@@ -7,7 +7,8 @@ import (
 	pb "github.com/starling-db/starling/proto/starling/v1"
 )
 
-// writeBatchTag is the protobuf tag of a WriteBatch (field 110) in PeerRequest.
+// writeBatchTag is the protobuf tag of a WriteBatch (field 110) in PeerRequest. It is
+// 110<<3|lengthDelimited, encoded as a two-byte varint.
 var writeBatchTag = []byte{110<<3&0x7f | lengthDelimited | 0x80, 110 >> 4}
 
 // consumeWriteBatchTag is like consumeTag for the two-byte writeBatchTag.

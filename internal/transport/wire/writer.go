@@ -10,18 +10,23 @@ import (
 )
 
 // writer encodes a message back to front, last field first, so that the length of each nested
-// message is known when its prefix is written. With a nil buffer it only computes the size.
-// Zero-valued fields are omitted.
+// message is known when its prefix is written. With a nil buffer it only computes the size (the
+// sizing pass). Zero-valued fields are omitted.
 type writer struct {
-	b   []byte // output buffer of the exact size; nil when sizing
-	pos int    // start of the written bytes in the message; when sizing, the negated size
+	b []byte // output buffer of the exact size; nil when sizing
+	// pos is the message offset of the bytes written last, and decreases with each write. The
+	// sizing pass starts at 0, so -pos is then the size so far.
+	pos int
 	err error
 
-	// If borrow is set, large byte fields are left out of b; see EncodeParts. borrowedBytes is the size
-	// of those that precede pos or, when sizing, the negated size of those that follow it.
-	borrow        bool
+	// If borrow is set, large bytes fields are referenced from parts instead of being copied into
+	// b. See EncodeParts.
+	borrow bool
+	// borrowedBytes is the total size of the borrowed fields that are still to be written, so
+	// pos-borrowedBytes is an index into b. In the sizing pass, it counts down from 0 like pos.
 	borrowedBytes int
-	parts         [][]byte // the message from the first borrowed field on, last part first
+	// parts holds the finished slices of the output in reverse order.
+	parts [][]byte
 }
 
 // MaxCopiedBytes is the size above which EncodeParts and Unmarshal alias data instead of copying it.
@@ -93,8 +98,8 @@ func writeNested[M any, P interface {
 	}
 }
 
-// prependHeader prepends the length and tag that make the bytes from w.pos to end a
-// length-delimited field.
+// prependHeader turns the bytes between offsets w.pos and end into a length-delimited field, by
+// prepending their length and the tag for field number num.
 func (w *writer) prependHeader(num byte, end int) {
 	w.varint(uint64(end - w.pos))
 	w.tag(num, lengthDelimited)
