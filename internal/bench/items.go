@@ -14,7 +14,8 @@ const itemsPerPartitionKey = 1000
 type KeySpace struct {
 	numPreloaded uint64
 	useSortKeys  bool
-	runSuffix    []byte
+	// runSuffix is appended to the keys of inserted items, to make them unique to this run.
+	runSuffix []byte
 
 	mu sync.Mutex
 	// nextItem is the next item to insert. All items below numStored are acknowledged, and
@@ -39,8 +40,8 @@ func NewKeySpace(loaded uint64, grouped bool, run uint64) (*KeySpace, error) {
 // NumPreloaded returns the number of preloaded items.
 func (s *KeySpace) NumPreloaded() uint64 { return s.numPreloaded }
 
-// NumStored returns the largest n such that every item numbered below n was preloaded or its insert
-// has ended.
+// NumStored returns the length of the gap-free prefix of stored items. Each item with a lower
+// number either was preloaded or has an insert that has ended, successfully or not.
 func (s *KeySpace) NumStored() uint64 {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -70,7 +71,8 @@ func (s *KeySpace) ackInsert(item uint64) {
 
 // Key is the key of an item.
 type Key struct {
-	// Partition is the partition key. Sort is the sort key, and is empty unless keys are grouped.
+	// Partition is the partition key. Sort is the sort key, and is empty unless the workload uses
+	// sort keys.
 	Partition, Sort []byte
 }
 

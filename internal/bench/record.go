@@ -28,7 +28,8 @@ type recorder struct {
 
 	mu             sync.Mutex
 	countersByKind [numKinds]opCounters
-	startLag       *hdrhistogram.Histogram
+	// startLag records the delay between each operation's scheduled and actual start.
+	startLag *hdrhistogram.Histogram
 }
 
 // opCounters accumulates the outcomes of one kind of operation.
@@ -66,7 +67,8 @@ func (r *recorder) recordFailure(k Kind, intended, began time.Time, kind string)
 	recordLatency(r.startLag, began.Sub(intended))
 }
 
-// result summarizes the run. It must be called only after all recording has finished.
+// result summarizes the run. missed is the number of operations that were due but never started.
+// result must be called only after all recording has finished.
 func (r *recorder) result(elapsed time.Duration, missed uint64, interrupted bool) *Result {
 	out := &Result{Seconds: elapsed.Seconds(), NotStarted: missed, Interrupted: interrupted,
 		Lag: newLatency(r.startLag)}

@@ -6,8 +6,9 @@ import (
 	"slices"
 )
 
-// NodeSample holds two consecutive scrapes of a node's metrics. All nodes are scraped in order, and
-// then again in the same order, so that nodes that share a process can be detected.
+// NodeSample holds two consecutive scrapes of a node's metrics. The caller scrapes all nodes in
+// order (First), and then again in the same order (Second). sameProcess needs both passes to detect
+// nodes that run in the same process.
 type NodeSample struct {
 	// Node is the node's name, and Host is the host of its metrics endpoint.
 	Node, Host    string
@@ -24,8 +25,8 @@ type Usage struct {
 	// CPU is the total CPU time in seconds. Complete reports whether it covers every node.
 	CPU      float64 `json:"cpu_seconds"`
 	Complete bool    `json:"complete"`
-	// Deltas holds the increase of each counter that the CostPerOp method uses, summed over all
-	// nodes. A value is NaN if any node lacks the counter.
+	// Deltas maps a counter's name to its increase during the run, summed over all nodes. It holds
+	// only the counters that CostPerOp needs. A value is NaN if any node lacks the counter.
 	Deltas Metrics `json:"-"`
 }
 
@@ -49,7 +50,8 @@ type ProcessUsage struct {
 	Shed float64 `json:"shed"`
 }
 
-// NewUsage compares samples of the same nodes, in the same order, from before and after a load.
+// NewUsage computes the resource usage between the samples from before and after a run. Both slices
+// must list the same nodes in the same order.
 func NewUsage(before, after []NodeSample) *Usage {
 	u := &Usage{Complete: len(before) > 0 && len(before) == len(after), Deltas: make(Metrics)}
 	counted := make([]bool, len(after))

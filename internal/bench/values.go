@@ -38,8 +38,9 @@ func (v *ValueGenerator) InitialValue(item uint64) []byte {
 	return v.block[at : at+uint64(v.size) : at+uint64(v.size)]
 }
 
-// Stream numbers of the PCG generators that share one seed. Each worker uses its own index as its
-// stream number, so these are chosen not to collide.
+// All PCG generators of a run share one seed and differ in their stream number. Each worker uses
+// its index as its stream number. The generators of values and of arrival times use these numbers,
+// which no worker index can reach.
 const (
 	valueStream   = 1 << 63
 	arrivalStream = 1<<63 + 1

@@ -15,10 +15,11 @@ const zipfTheta = 0.99
 // databases", SIGMOD 1994, which is exact for the first two ranks and approximate for the rest. It
 // is not safe for concurrent use.
 type zipf struct {
-	n          uint64
-	theta      float64
-	zeta       float64 // the sum of 1/i^theta for i from 1 to n
-	zeta2      float64 // zeta for n = 2
+	n     uint64
+	theta float64
+	zeta  float64 // the sum of 1/i^theta for i from 1 to n
+	zeta2 float64 // zeta for n = 2
+	// alpha and eta are precomputed terms of the rank formula in next, named as in the paper.
 	alpha, eta float64
 }
 

@@ -61,9 +61,9 @@ func (b *bucketFlagValue) String() string { return b.name }
 // Type returns the name of the flag's value type, for help output.
 func (b *bucketFlagValue) Type() string { return "string" }
 
-// Set implements pflag.Value. It rejects an empty name, which an unset shell variable would
-// produce, so that a command with an optional bucket does not silently run on the default bucket or
-// on all buckets.
+// Set implements pflag.Value. It rejects an empty name, which usually comes from an unset shell
+// variable. A command whose bucket is optional would otherwise silently run on the default bucket
+// or on all buckets.
 func (b *bucketFlagValue) Set(name string) error {
 	if name == "" {
 		return errors.New("the bucket name must not be empty")
@@ -80,7 +80,9 @@ func (b *bucketFlagValue) checkGivenOnce(cmd *cobra.Command, args []string) erro
 		return fmt.Errorf("--bucket is given twice (%q and %q), but the command accepts only one bucket",
 			b.previousName, b.name)
 	}
-	// With --bucket, the second argument of "index create" is a field, and fields start with a slash.
+	// The number of arguments normally reveals an extra BUCKET argument, but not if that number is
+	// variable: with --index, or in "index create". If "index create" correctly omits BUCKET, its
+	// second argument is a field, which starts with a slash.
 	variadic := cmd.Flags().Changed("index") ||
 		strings.HasSuffix(cmd.Use, "FIELD...") && len(args) > 1 && strings.HasPrefix(args[1], "/")
 	if _, maxArgs := declaredArguments(cmd); b.name != "" && !variadic && len(args) >= maxArgs {

@@ -6,12 +6,14 @@
 //
 //	backupcmd    backup, restore, undo, drill
 //	benchcmd     bench
-//	bucketcmd    bucket
+//	bucketcmd    bucket, index
 //	bulkcmd      import, export
 //	clustercmd   cluster
 //	devcmd       dev, tour
 //	diagcmd      status, health, hints, doctor, debug
-//	itemcmd      get, set, put, delete, touch, number, counter, element, map, query, scan, watch, ring
+//	itemcmd      get, set, put, delete, touch, number, counter, element, map, query, scan, watch,
+//	             ring, txn
+//	kubecmd      kubernetes
 //	leasecmd     lease
 //	repaircmd    repair, verify
 //	securitycmd  cert, user, login, logout

@@ -16,9 +16,9 @@ import (
 // command line are rejected. An environment variable such as STARLING_ADDR is set for a whole shell
 // session, so it never causes an error.
 
-// globalFlagsByLocalCommand maps each command that does not open a cluster client to the global
-// flags that it supports besides --output. An entry also applies to subcommands that have no entry
-// of their own.
+// globalFlagsByLocalCommand lists the local commands, which do not open a cluster client. Each
+// entry names the global flags that the command supports besides --output. A subcommand without an
+// entry inherits its parent's entry.
 var globalFlagsByLocalCommand = map[string][]string{
 	"backup copy":   nil,
 	"backup init":   {"timeout"},

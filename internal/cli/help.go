@@ -15,9 +15,9 @@ import (
 // maxHelpWidth is the maximum width of a line of help.
 const maxHelpWidth = 120
 
-// commonHelpEntries lists the most used subcommands or flags of the commands whose full help would
-// not fit on one screen. On a terminal, help describes these and lists the rest by name. Help
-// written to a pipe or file describes everything, one command or flag per line.
+// commonHelpEntries shortens help that would not fit on one screen. It maps a command to its most
+// used subcommands or flags. On a terminal, help describes only these and lists the rest by name.
+// Help written to a pipe or file describes everything, one command or flag per line.
 var commonHelpEntries = map[string][]string{
 	"starling": {
 		"bucket", "cluster", "delete", "dev", "get", "server", "set", "status",

@@ -121,7 +121,8 @@ func unknownCommandError(cmd *cobra.Command, name string) error {
 }
 
 // didYouMean returns a "did you mean" suffix for an error message, or "" if it has no suggestion.
-// It lists the names that resemble or start with typed, each preceded by prefix.
+// typed is the user's input. A name is suggested if it resembles that input or starts with it.
+// prefix, such as "--", is printed before each suggestion.
 func didYouMean(typed, prefix string, names []string) string {
 	// Cobra computes suggestions only for commands, so wrap each name in one.
 	all := &cobra.Command{SuggestionsMinimumDistance: 2}

@@ -13,9 +13,10 @@ func downNodeAdvice(name string) string {
 		"if the node's data is lost, run starling cluster replace " + quoteArgs(name)
 }
 
-// adviceByReason maps the reasons why a node is not ready, or fails to start, to advice. adviceFor
-// uses the first entry that has a fragment that is a substring of the reason. The fragments include
-// the wording of both current and older releases, because the command may run against either.
+// adviceByReason holds advice for a node that is not ready or fails to start. An entry applies if
+// the node's reported reason contains one of the entry's fragments, and the first such entry wins.
+// The fragments include the wording of both current and older releases, because the node may run
+// either.
 var adviceByReason = []struct {
 	fragments []string
 	help      string
@@ -66,7 +67,7 @@ var adviceByReason = []struct {
 	},
 }
 
-// defaultAdvice is the advice for a reason that matches no entry in remedies.
+// defaultAdvice is the advice for a reason that matches no entry in adviceByReason.
 const defaultAdvice = "see the node's log for details"
 
 func adviceFor(reason string) string {
@@ -78,7 +79,8 @@ func adviceFor(reason string) string {
 	return defaultAdvice
 }
 
-// StartupFinding interprets the result of the startup checks of a node whose data directory is dir.
+// StartupFinding converts err, the result of a node's startup checks, into a Finding. dir is the
+// node's data directory.
 func StartupFinding(dir string, err error) Finding {
 	if err == nil {
 		return Finding{Check: "start", State: StateOK, Message: "all startup checks passed"}

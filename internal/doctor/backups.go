@@ -11,8 +11,8 @@ import (
 // problem and an alert should fire.
 const MaxBackupLag = 30 * time.Second
 
-// ArchiveUncheckedReason explains why the check of the backup archive has no result, so that the
-// restorable times are unknown. It returns "" if the check has completed.
+// ArchiveUncheckedReason explains why a node's check of the backup archive has no result. Without a
+// result, the restorable times are unknown. It returns "" if the check has completed.
 func ArchiveUncheckedReason(check *client.ArchiveCheck) string {
 	switch {
 	case check == nil:
@@ -56,7 +56,7 @@ func checkRestorable(check *client.ArchiveCheck) []Finding {
 	return nil
 }
 
-// maxDrillAge is how long after the last recovery drill (see starling drill) a new one is overdue.
+// maxDrillAge is the longest acceptable time since the last recovery drill (see starling drill).
 const maxDrillAge = 30 * 24 * time.Hour
 
 func checkBackups(s *clusterState) (findings []Finding) {

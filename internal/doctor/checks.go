@@ -253,8 +253,9 @@ func checkRing(s *clusterState) (findings []Finding) {
 // maxHintAge is the age at which a hint for a live node indicates that hinted handoff is stuck.
 const maxHintAge = 10 * time.Minute
 
-// missingDataFindings reports the nodes that have not finished streaming their ranges. A rebalance
-// commits once a write quorum has the data, so a new owner can lack it long after the rebalance.
+// missingDataFindings reports the nodes that are still receiving their token ranges. A rebalance
+// commits as soon as a write quorum has the data, so the remaining new owners can lack data long
+// after the rebalance has ended.
 func missingDataFindings(s *client.Status) (findings []Finding) {
 	for _, n := range s.Nodes {
 		if n.MissingRanges > 0 {

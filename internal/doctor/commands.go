@@ -15,17 +15,20 @@ type TextPart struct {
 }
 
 var (
+	// commandStart matches the word "starling" at the start of a command in advice text.
 	commandStart = regexp.MustCompile(`(?:^|[ (])(starling) [a-z]`)
 	// commandWord matches a space and one shell word, which may contain quotes and escapes.
 	commandWord = regexp.MustCompile(`^ (?:'[^']*'|"[^"]*"|\\.|,[^ ]|[^ ,;()'"\\])+`)
-	// proseWords are the words with which a sentence continues after a command.
+	// proseWords are English words that mark the end of a command within a sentence, such as "to"
+	// in "run starling status to list the nodes".
 	proseWords = strings.Fields("after again against and as at before because but first for from if in instead " +
 		"on once or so that then there to unless until when where which while with")
 )
 
-// SplitCommands separates the starling commands in advice from the surrounding prose. A command ends
-// at punctuation or at a prose word. The advice must be written by Starling, with all arguments
-// quoted by quoteArgs. Text that a user controls must not be offered as a command.
+// SplitCommands separates the starling commands in advice from the surrounding prose. A command
+// ends at punctuation or at one of proseWords. Pass only advice that Starling generated, with all
+// arguments quoted by quoteArgs. Otherwise, user-controlled text could be presented as a command to
+// run.
 func SplitCommands(advice string) (parts []TextPart) {
 	for advice != "" {
 		match := commandStart.FindStringSubmatchIndex(advice)
@@ -55,8 +58,9 @@ func commandLength(text string) int {
 	}
 }
 
-// quoteArgs is like shellquote.Positional, but also quotes the arguments that SplitCommands, or a
-// reader, would mistake for the end of the command.
+// quoteArgs quotes the arguments of a command in advice, like shellquote.Positional. It also quotes
+// an argument that is in proseWords or ends in punctuation, because SplitCommands or a human reader
+// would otherwise take it for the end of the command.
 func quoteArgs(args ...string) string {
 	var words []string
 	if slices.ContainsFunc(args, func(arg string) bool { return strings.HasPrefix(arg, "-") }) {

@@ -22,9 +22,11 @@ const (
 	maxInFlightBytes = 64 << 20
 	// maxFailures is the number of failed items at which an undo stops.
 	maxFailures = maxInFlightItems
-	// changedCounter names the task counter of all items that changed in the window.
+	// changedCounter names the task counter for the items that changed during the undo's time
+	// window.
 	changedCounter = "changed"
-	// transactionalCounter names the counter of the changed items that transactions may have written.
+	// transactionalCounter names the task counter for a subset of the changed items: those that a
+	// transaction may have written.
 	transactionalCounter = "transactional"
 )
 
@@ -40,7 +42,8 @@ type job struct {
 	numFailures atomic.Int64
 }
 
-// run processes all changed items, and keeps its temporary files in dir.
+// run reverts every item that changed during the undo's time window. id is the task's ID, and dir
+// is the directory for temporary files.
 func (j *job) run(ctx context.Context, id, dir string) (err error) {
 	if j.report, err = createReport(j.FS, j.FS.PathJoin(dir, reportFile)); err != nil {
 		return err
@@ -58,7 +61,8 @@ func (j *job) run(ctx context.Context, id, dir string) (err error) {
 		if change == "" {
 			return nil
 		}
-		// Assume that the live state is as large as the state after the window.
+		// Reserve memory for three states: before the window, after it, and the current state. The
+		// current state has not been read yet, so assume that it is as large as it.after.
 		size := int64(min(it.before.Size()+2*it.after.Size(), maxInFlightBytes))
 		if err := memory.Acquire(itemCtx, size); err != nil {
 			return err
@@ -78,7 +82,8 @@ func (j *job) run(ctx context.Context, id, dir string) (err error) {
 	return nil
 }
 
-// revertAndRecord reverts an item and records the outcome. It returns an error only to end the job.
+// revertAndRecord reverts an item and adds the outcome to the report. change is the result of
+// rules.changeKind. A failed revert is only recorded; an error means that the whole job must stop.
 func (j *job) revertAndRecord(ctx context.Context, it *itemHistory, change string) error {
 	d, err := j.revert(ctx, it)
 	switch {
@@ -100,14 +105,16 @@ func (j *job) revertAndRecord(ctx context.Context, it *itemHistory, change strin
 	}
 	j.progress.Add(task.Counter{Name: changedCounter, Done: 1}, task.Counter{Name: d.outcome, Done: 1})
 	if err != nil && j.numFailures.Add(1) >= maxFailures {
-		// The text of the error may contain a key, which users who can list tasks must not see.
+		// Report only the error's reason code. The full text may contain an item key, and the
+		// permission to list tasks does not include seeing keys.
 		return fmt.Errorf("stopped after %d items failed, the last one with %s; run the undo again to continue",
 			maxFailures, rpcerr.ReasonName(rpcerr.From(err).Reason))
 	}
 	return nil
 }
 
-// checkBucket returns errBucketReplaced unless the bucket is still the one that the job started on.
+// checkBucket returns errBucketReplaced if the bucket was dropped or restored after the job
+// started.
 func (j *job) checkBucket() error {
 	if b, ok := j.Metadata.Snapshot().BucketByID(j.Bucket.ID); !ok ||
 		b.RestoreStartedAt() != j.Bucket.RestoreStartedAt() {

@@ -41,8 +41,9 @@ type retriesExhaustedError struct{ error }
 
 func (e *retriesExhaustedError) Unwrap() error { return e.error }
 
-// revert reads an item, decides, and writes it unless the job is a dry run. Every attempt starts
-// with a new read, so a write that was rejected or timed out is never repeated blindly.
+// revert reads an item's current state and decides whether to revert it. If so, it writes the old
+// values back, except in a dry run. Every attempt starts with a new read, so a write that was
+// rejected or timed out is never repeated blindly.
 func (j *job) revert(ctx context.Context, it *itemHistory) (d decision, err error) {
 	wrote := false
 	err = retry(ctx, func() error {
@@ -56,7 +57,8 @@ func (j *job) revert(ctx context.Context, it *itemHistory) (d decision, err erro
 			return err
 		}
 		if d = j.rules.decide(it, live, now); d.outcome == outcomeAlreadyReverted && wrote {
-			d.outcome = outcomeReverted // by an attempt whose outcome was unknown
+			// An earlier attempt returned an error, but its write took effect.
+			d.outcome = outcomeReverted
 		}
 		if d.outcome != outcomeWouldRevert || !j.Apply {
 			return nil
@@ -68,9 +70,9 @@ func (j *job) revert(ctx context.Context, it *itemHistory) (d decision, err erro
 	return d, err
 }
 
-// replace replaces the live versions with those of the decision, and returns the outcome. All
-// writes have the context of the same read, so they become siblings of each other and of any
-// concurrent write.
+// replace overwrites the item's current state, live, with d.versions and returns the outcome. It
+// sends one write per version. All of these writes use the causal context of live, so they become
+// siblings of each other and of any concurrent write.
 func (j *job) replace(ctx context.Context, key causal.ItemKey, live causal.State, d decision) (string, error) {
 	versions := d.versions
 	if len(versions) == 0 {
@@ -97,8 +99,9 @@ func (j *job) replace(ctx context.Context, key causal.ItemKey, live causal.State
 	return outcomeReverted, nil
 }
 
-// write sends one write. Canceling the task does not abort it, so that the report stays accurate
-// and an item does not lose some of its siblings.
+// write sends w with the fencing token fence, and returns the new version's causal history.
+// Canceling ctx does not abort a write in flight. An aborted write could make the report
+// inaccurate, or leave the item with only some of its siblings.
 func (j *job) write(
 	ctx context.Context, key causal.ItemKey, live causal.State, w causal.Write, fence causal.HLC,
 ) (history causal.Past, err error) {
@@ -112,7 +115,8 @@ func (j *job) write(
 		err = send()
 		return history, err
 	}
-	// With a new request ID, a write that timed out could later reappear as a duplicate sibling.
+	// Retry here, with the same request ID. A retry by the caller would use a new ID, so a write
+	// that timed out but took effect would become a duplicate sibling.
 	if err := retry(ctx, send); err != nil {
 		return history, &retriesExhaustedError{err}
 	}

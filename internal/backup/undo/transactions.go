@@ -15,12 +15,16 @@ import (
 	"github.com/starling-db/starling/storage"
 )
 
-// A transaction takes effect at its commit, but each of its writes is dated when the item is
-// unlocked. An undo therefore resolves the locks at both ends of its window, as a restore does. It
-// still reverts items one by one, so it reports the items that transactions wrote.
+// A transaction takes effect when it commits. Each of its writes, however, stays pending in a lock
+// on the item, and gets its timestamp only when the item is unlocked. An item may still be locked
+// at the start or end of the undo's time window. Like a restore, the undo then applies the pending
+// write if the transaction had committed by that time. The undo reverts items one by one, not
+// atomically, so its report marks the items that transactions wrote.
 
-// readCommits fills c.commits, if the bucket can take part in transactions. It adds the items of
-// the commits to c.filter, because the window's log lacks an item that stays locked throughout.
+// readCommits records in c.commits which transactions committed during the undo's time window. It
+// does nothing if the bucket cannot take part in transactions. It also adds the transactions' items
+// to c.filter: an item that stays locked for the whole window does not appear in the window's log,
+// and would otherwise be missed.
 func (c *collector) readCommits(ctx context.Context) error {
 	if c.Window.Records == nil {
 		return nil
@@ -51,8 +55,9 @@ func (c *collector) addCandidate(partition, sort []byte) {
 	}
 }
 
-// checkWholeTransactions returns an error if a cut that has been read may include a part of a later
-// transaction.
+// checkWholeTransactions returns an error if cut, an archived snapshot of the bucket, may include
+// some writes of a transaction from after the snapshot time. Call it only after reading the cut's
+// items.
 func (c *collector) checkWholeTransactions(cut *history.Cut) error {
 	if c.Window.Records == nil || !cut.MayHaveLaterTransaction() {
 		return nil
@@ -61,15 +66,17 @@ func (c *collector) checkWholeTransactions(cut *history.Cut) error {
 		"a later state of an item; choose another second", archive.FormatBoundary(cut.At()))
 }
 
-// mayIncludeTransaction reports whether a transaction wrote s or, in the window, a version that s
-// replaced. The log omits a version that was replaced within the same second.
+// mayIncludeTransaction reports whether a transaction wrote s, or whether s may have replaced the
+// write of a transaction in c.commits. The second check is needed because the archived log omits a
+// version that was replaced within the same second.
 func (c *collector) mayIncludeTransaction(s causal.State) bool {
 	return s.Transaction().Written || c.commits != nil && slices.ContainsFunc(s.Versions[0].Past.Replaced(),
 		func(id causal.RequestID) bool { return c.commits.mayContain(id[:]) })
 }
 
-// applyCommittedLocks adds the pending writes that have committed at either end of the window to
-// c.sorter. It keeps its temporary files in dir.
+// applyCommittedLocks handles the items that were locked at the start or end of the undo's time
+// window. If the locking transaction had committed by then, its pending write is added to c.sorter
+// as the item's state at that time. dir is the directory for temporary files.
 func (c *collector) applyCommittedLocks(ctx context.Context, dir string) (err error) {
 	start := backup.NewLockResolver(c.FS, c.FS.PathJoin(dir, "start"))
 	end := backup.NewLockResolver(c.FS, c.FS.PathJoin(dir, "end"))
@@ -90,14 +97,16 @@ func (c *collector) applyCommittedLocks(ctx context.Context, dir string) (err er
 		if err := c.addState(sourceAtEnd, key, s); err != nil || s.Transaction().Changed > c.rules.to {
 			return err
 		}
-		// The lock may be older than the window. If its commit is too, both ends have the same state,
-		// so the undo ignores the item.
+		// Mark the item as written in the window. This is harmless if the transaction committed
+		// before the window: the item then has the same state at the window's start and end, so the
+		// undo ignores it.
 		return c.sorter.Add(key, c.header(sourceTransaction))
 	})
 	return err
 }
 
-// writingAttempt returns the attempt of the transaction that wrote s, or the zero ID.
+// writingAttempt returns the ID of the transaction attempt that wrote s. It returns the zero ID if
+// s was not written by a transaction.
 func writingAttempt(s causal.State) causal.RequestID {
 	if !s.Transaction().Written {
 		return causal.RequestID{}
@@ -105,8 +114,10 @@ func writingAttempt(s causal.State) causal.RequestID {
 	return s.Versions[0].RequestID
 }
 
-// committedInWindow reports whether an attempt wrote the item's state at the end of the window. Its
-// unlock is then not a later write. The archive shows that only if the window ends at a whole second.
+// committedInWindow reports whether the given transaction attempt wrote it.after, the item's state
+// at the end of the undo's time window. If so, unlocking the item after the window does not count
+// as a later write. The archive has snapshots only at whole seconds, so the result is false if the
+// window ends within a second.
 func (r rules) committedInWindow(it *itemHistory, attempt causal.RequestID) bool {
 	return !attempt.IsZero() && attempt == writingAttempt(it.after) && r.to == r.to.Next().Boundary()
 }

@@ -29,16 +29,17 @@ const (
 	Kind = "undo"
 	// maxReports is the number of finished undos whose reports are kept.
 	maxReports = 8
+	// reportFile is the name of the report in an undo's temporary directory.
 	reportFile = "items"
 )
 
-// ItemStore gives access to live items.
+// ItemStore reads and writes items in the running cluster, as opposed to the archive.
 type ItemStore interface {
 	// ReadState returns the state of an item and the time at which to evaluate expiration.
 	ReadState(ctx context.Context, b *metadata.Bucket, key causal.ItemKey) (causal.State, causal.HLC, error)
-	// Replace writes w in place of the versions that were read, and returns the causal history of
-	// the new version if it is known. In a linearizable bucket, it fails if the item has changed
-	// since the read or has a higher fencing token.
+	// Replace overwrites the versions in read, a result of ReadState, with w. It returns the causal
+	// history of the new version, if known. In a linearizable bucket, it fails if the item has
+	// changed since the read, or if the item's fencing token is higher than fence.
 	Replace(
 		ctx context.Context, b *metadata.Bucket, key causal.ItemKey, read causal.State, w causal.Write,
 		fence causal.HLC,
@@ -64,8 +65,8 @@ type Request struct {
 	Window *backup.UndoWindow
 	// Prefix limits the undo to the items whose partition keys start with it.
 	Prefix []byte
-	// Fence is the fencing token for items that have one, or 0 to use their token at the start of
-	// the window.
+	// Fence is the fencing token to send when reverting an item that is protected by such a token.
+	// If Fence is 0, the undo sends the token that the item had at the start of Window.
 	Fence causal.HLC
 	// Apply is false for a dry run.
 	Apply bool
@@ -89,7 +90,8 @@ type taskRecord struct {
 	ended       bool
 }
 
-// New returns a Runner. It deletes the files of earlier processes, whose tasks ended with them.
+// New returns a Runner. It first deletes o.Dir: tasks do not survive a restart, so any files there
+// are obsolete.
 func New(o Options) *Runner {
 	r := &Runner{o: o}
 	r.remove(o.Dir)
@@ -128,7 +130,8 @@ func (r *Runner) Start(req Request, arguments []task.Argument) (task.Task, error
 	return t, nil
 }
 
-// finish makes the report of a run available, and deletes the oldest one if there are too many.
+// finish marks a task as ended, which makes its report available. If more than maxReports tasks
+// have ended, it deletes the oldest report.
 func (r *Runner) finish(current *taskRecord) {
 	r.mu.Lock()
 	current.ended = true

@@ -100,7 +100,7 @@ func forEachCluster(ctx context.Context, archive *maintenance.Archive, fn func(c
 	return nil
 }
 
-// daysDuration is a duration flag that also accepts a number of days, such as 7d or 36h.
+// daysDuration is a duration flag that accepts days (7d) as well as Go durations (36h).
 type daysDuration time.Duration
 
 // String returns the flag's value.

@@ -51,10 +51,12 @@ other than Amazon S3, append ?endpoint=https://HOST:PORT.`,
 }
 
 type jsonCopyResult struct {
-	ID        string            `json:"cluster_id"`
-	Objects   int               `json:"objects"`
-	Bytes     int64             `json:"bytes"`
-	UpTo      string            `json:"restorable_to,omitempty"`
+	ID      string `json:"cluster_id"`
+	Objects int    `json:"objects"`
+	Bytes   int64  `json:"bytes"`
+	// UpTo is the latest time to which the copy can be restored.
+	UpTo string `json:"restorable_to,omitempty"`
+	// NotCopied maps the name of each skipped object to its error.
 	NotCopied map[string]string `json:"not_copied"`
 }
 

@@ -20,8 +20,8 @@ import (
 const (
 	// warmUpTime is how long a drill generates traffic before it injects the fault.
 	warmUpTime = 2 * time.Second
-	// statusPollInterval and statusTimeout are the interval and the timeout of the requests that
-	// ask the healthy nodes for the state of the failed node.
+	// The drill polls the healthy nodes for the state of the failed node every statusPollInterval.
+	// Each request times out after statusTimeout.
 	statusPollInterval, statusTimeout = 100 * time.Millisecond, time.Second
 	// recoveryTimeout is how long the node may take to recover after the fault ends.
 	recoveryTimeout = 5 * time.Minute
@@ -136,8 +136,9 @@ func (d *failoverDrill) injectFault(ctx context.Context, node client.NodeStatus)
 	return errors.Join(c.Disturb(ctx, node.Name, d.report.How, d.report.Length), c.Close())
 }
 
-// awaitRecovery polls the other nodes for their view of the failed node until it recovers. It
-// records in d.report.Avoided how long they took to detect the failure.
+// awaitRecovery polls the other nodes, whose addresses are in others, until they report that the
+// failed node has recovered. It also measures how long they took to detect the failure, and stores
+// that time in d.report.Avoided.
 func (d *failoverDrill) awaitRecovery(ctx context.Context, node client.NodeStatus, others []string) error {
 	c, err := d.env.ConnectTo(ctx, others...)
 	if err != nil {

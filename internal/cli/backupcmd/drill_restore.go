@@ -19,8 +19,8 @@ import (
 )
 
 const (
-	// restorablePollInterval is the minimum interval between a drill's checks of whether its test
-	// write can be restored from the backup archive.
+	// restorablePollInterval is the minimum polling interval while a drill waits for its test write
+	// to become restorable from the backup archive.
 	restorablePollInterval = 250 * time.Millisecond
 	// restorableNoticeDelay is how long a drill waits for its write to become restorable before it
 	// prints the reason for the delay.
@@ -36,7 +36,7 @@ const (
 	// cleanupTimeout is the time limit for deleting the data that a drill wrote.
 	cleanupTimeout = 30 * time.Second
 	// abandonedBucketAge is the age at which a temporary bucket is assumed to belong to a killed
-	// drill. Scheduled drills are stopped after 20 hours.
+	// drill. It is well above the 20 hours for which a scheduled drill may run.
 	abandonedBucketAge = 48 * time.Hour
 )
 
@@ -145,9 +145,9 @@ func (d *restoreDrill) run(ctx context.Context) (err error) {
 	return d.measureSizes(ctx)
 }
 
-// dropAbandonedBuckets drops the temporary buckets that killed drills left behind, which would
-// accumulate when drills run on a schedule. A failed cleanup does not indicate a problem with the
-// backups, so it does not fail the drill.
+// dropAbandonedBuckets drops the temporary buckets of earlier drills that were killed. Such buckets
+// would otherwise accumulate when drills run on a schedule. A failed cleanup does not indicate a
+// problem with the backups, so it does not fail the drill.
 func (d *restoreDrill) dropAbandonedBuckets(ctx context.Context) {
 	buckets, err := d.c.ListBuckets(ctx)
 	for _, b := range buckets {
@@ -174,8 +174,8 @@ func (d *restoreDrill) recordFailure(ctx context.Context, cause error) {
 	}
 }
 
-// checkPreconditions checks, before the drill writes anything, that the bucket exists and that
-// backups are enabled. Recovery objectives that no flag has set are taken from the bucket.
+// checkPreconditions checks that the bucket exists and that backups are enabled. It runs before the
+// drill writes anything. It also defaults --rpo and --rto to the bucket's recovery objectives.
 func (d *restoreDrill) checkPreconditions(ctx context.Context) error {
 	b, err := cmdenv.FindBucket(ctx, d.c, d.report.Bucket)
 	if err == nil && b == nil {
@@ -193,9 +193,9 @@ func (d *restoreDrill) checkPreconditions(ctx context.Context) error {
 	return err
 }
 
-// writeMarkers writes two test items (markers) to the bucket. It deletes the first one again, so a
-// restore must omit it. A restore must include the second one. It returns the cluster's timestamp
-// of the last write.
+// writeMarkers writes two test items (markers) to the bucket and deletes one of them again. A
+// correct restore includes the remaining marker but not the deleted marker. writeMarkers returns
+// the cluster's timestamp of the last write.
 func (d *restoreDrill) writeMarkers(ctx context.Context) (time.Time, error) {
 	partition := "starling-drill/" + d.tempBucket
 	d.markerKeys = [2]client.Key{client.NewKey(partition, "deleted"), client.NewKey(partition, "written")}
@@ -231,7 +231,9 @@ func (d *restoreDrill) measureLossWindow(ctx context.Context, written, ackTime t
 		began := time.Now()
 		plan, err := d.c.RestoreBucket(ctx, d.restoreRequest(false),
 			client.Timeout(cmp.Or(d.env.Timeout, restorePlanTimeout)))
-		if err == nil && plan.Exact.IsZero() && plan.At.After(written) { // only an exact restore matches the source
+		// A zero plan.Exact means that the restore to plan.At is exact. Only an exact restore can
+		// be compared with the original bucket.
+		if err == nil && plan.Exact.IsZero() && plan.At.After(written) {
 			d.report.At, d.report.Loss = plan.At, began.Sub(ackTime)
 			return nil
 		}

@@ -64,6 +64,7 @@ it and never overwrites it. The exit code is 7 if the archive was created with a
 
 // ArchiveSetup describes an initialized archive and the settings that nodes need to use it.
 type ArchiveSetup struct {
+	// Archive is the archive's location. Key, Credentials and CA are absolute file paths.
 	Archive           string `json:"archive"`
 	Key               string `json:"archive_key"`
 	Credentials       string `json:"archive_credentials,omitempty"`

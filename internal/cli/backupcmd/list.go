@@ -60,7 +60,8 @@ type listedCluster struct {
 }
 
 type listedBucket struct {
-	Name       string          `json:"name"`
+	Name string `json:"name"`
+	// Dropped is the time at which the bucket was dropped, or "" if it still exists.
 	Dropped    string          `json:"dropped,omitempty"`
 	Restorable []jsonTimeRange `json:"restorable"`
 }

@@ -31,8 +31,8 @@ func (l objectLockFlag) checkSupported(archive *maintenance.Archive) error {
 	return nil
 }
 
-// extendObjectLocks extends the S3 object locks of all objects that the prune plans retain. It does
-// nothing unless --lock is set.
+// extendObjectLocks extends the S3 Object Lock period of every object that is retained by plans. It
+// does nothing unless --lock is set.
 func extendObjectLocks(ctx context.Context, env *cmdenv.Env, l objectLockFlag, plans ...*maintenance.PrunePlan) error {
 	if l == 0 {
 		return nil
@@ -48,8 +48,9 @@ func extendObjectLocks(ctx context.Context, env *cmdenv.Env, l objectLockFlag, p
 	return nil
 }
 
-// lockRetainedObjects extends the S3 object locks of all objects that are needed to restore to a
-// retained restore point or to any time in the last day. It does nothing unless --lock is set.
+// lockRetainedObjects uses S3 Object Lock to protect the retained restore points and the last day
+// of history. It extends the lock of every object that they depend on. It does nothing unless
+// --lock is set.
 func lockRetainedObjects(
 	ctx context.Context, env *cmdenv.Env, l objectLockFlag, archive *maintenance.Archive, clusters []string,
 ) error {

@@ -45,7 +45,8 @@ status would report a problem afterward.`,
 	}
 }
 
-// awaitFullBackup shows the progress of a full backup until it is done.
+// awaitFullBackup shows the progress of a full backup until it is done. requested is the time that
+// Client.StartFullBackup returned for this backup.
 func awaitFullBackup(ctx context.Context, env *cmdenv.Env, c *client.Client, requested time.Time) error {
 	bar := env.NewProgress("backing up", -1, false)
 	defer bar.Finish()

@@ -124,9 +124,9 @@ func showClusterPlan(env *cmdenv.Env, plan *client.ClusterRestoration, source st
 	return nil
 }
 
-// enableBackupsOrWarn enables backups if enable is set. If it is not, enableBackupsOrWarn warns
-// when backups are disabled. A restore does not enable backups by default, because a cluster
-// restored as a rehearsal must not write to the production archive.
+// enableBackupsOrWarn enables backups if enable is set. Otherwise it prints a warning, unless
+// backups are known to be on already. A restore does not enable backups by default, because a
+// cluster restored as a rehearsal must not write to the production archive.
 func enableBackupsOrWarn(ctx context.Context, env *cmdenv.Env, c *client.Client, enable bool) error {
 	if enable {
 		if err := c.SetArchiving(ctx, true); err != nil {

@@ -11,8 +11,8 @@ import (
 	"github.com/starling-db/starling/internal/humanize"
 )
 
-// warnAboutDamage prints the missing and damaged parts of the archive that planning a restore has
-// found.
+// warnAboutDamage prints the missing and damaged archive parts that are listed in plan. If partial
+// (--allow-partial) is set, it adds that the restore may find more damage.
 func warnAboutDamage(env *cmdenv.Env, plan *client.Restoration, partial bool) {
 	name := humanize.Printable([]byte(plan.Bucket.Name))
 	for _, text := range plan.Warnings {
@@ -24,8 +24,8 @@ func warnAboutDamage(env *cmdenv.Env, plan *client.Restoration, partial bool) {
 	}
 }
 
-// warnAboutMissingParts warns about the parts of the archive that a bucket's restore needs but that
-// are missing, if there are any.
+// warnAboutMissingParts warns that the archive is incomplete for a bucket, and lists the missing
+// parts. It prints nothing if missing is empty.
 func warnAboutMissingParts(env *cmdenv.Env, bucket string, missing []string) {
 	if len(missing) > 0 {
 		env.FlushNotef("Bucket %s: the archive is incomplete. Items may be missing or outdated, "+
@@ -36,8 +36,9 @@ func warnAboutMissingParts(env *cmdenv.Env, bucket string, missing []string) {
 	}
 }
 
-// awaitRestoreAndReportMissing waits for a restore to end. If the nodes found more parts of the
-// archive missing than the plan lists, it prints those parts and adds them to plan.Missing.
+// awaitRestoreAndReportMissing waits for a restore to end. While restoring, the nodes may discover
+// that further parts of the archive are missing. It prints those parts and adds them to
+// plan.Missing.
 func awaitRestoreAndReportMissing(
 	ctx context.Context, env *cmdenv.Env, c *client.Client, plan *client.Restoration,
 ) error {
@@ -50,7 +51,8 @@ func awaitRestoreAndReportMissing(
 	return nil
 }
 
-// reportRestoreFindings prints the findings of the nodes that the plan lacks, and adds them to it.
+// reportRestoreFindings prints the archive problems that the nodes found during a restore, and adds
+// them to plan. It skips the problems that plan.Missing already lists.
 func reportRestoreFindings(env *cmdenv.Env, plan *client.Restoration, found []string) {
 	name := humanize.Printable([]byte(plan.Bucket.Name))
 	if i := slices.Index(found, backup.LaterStateNotice); i >= 0 {

@@ -129,8 +129,8 @@ func showRestores(env *cmdenv.Env, restores []client.RestoreProgress) {
 	t.Write(env.Stdout, nil)
 }
 
-// archiveCheckTimeout is the default request timeout of the "backup status" command. The node may
-// spend half of it checking the archive. --timeout overrides it.
+// archiveCheckTimeout is the request timeout of the "backup status" command if --timeout is not
+// given. The node may spend half of the timeout checking the archive.
 const archiveCheckTimeout = 2 * time.Minute
 
 // describeArchiveCheck describes the result of an archive check, as pairs of a label and a text.

@@ -19,8 +19,8 @@ import (
 )
 
 const (
-	// The load phase has loadWorkers batches in flight, each limited to loadBatchItems items and
-	// loadBatchBytes bytes.
+	// The load phase writes the benchmark's initial items. It keeps loadWorkers batches in flight,
+	// each limited to loadBatchItems items and loadBatchBytes bytes.
 	loadWorkers    = 4
 	loadBatchItems = 100
 	loadBatchBytes = 4 << 20
@@ -131,6 +131,8 @@ func (b *benchRun) putBatch(ctx context.Context, batch []client.PutItem) (failed
 // bucket that keeps siblings, it first reads their causal contexts, so that the writes replace the
 // existing versions instead of adding siblings.
 func (b *benchRun) prepareBatch(ctx context.Context, batch []client.PutItem) error {
+	// If this run created the bucket, the items cannot exist before the batch's first attempt. A
+	// zero request ID identifies that attempt.
 	if b.bucket.Conflict != client.ConflictSiblings || b.createdBucket && batch[0].RequestID.IsZero() {
 		return b.assignRequestIDs(batch)
 	}

@@ -38,7 +38,8 @@ factor, conflict policy and default consistency levels. The bucket named "defaul
 }
 
 type bucketFlags struct {
-	replicas                   string // replication factor
+	replicas string // replication factor
+	// r and w are the default consistency levels for reads and writes.
 	r, w, durability, conflict string
 	ttl, rpo, rto              cmdflag.TTL
 }
@@ -215,9 +216,9 @@ that are down delete their replicas when they recover.`,
 	}
 }
 
-// showBuckets prints buckets in the selected output format. If single is set, the JSON output is
-// the first bucket's object and the table omits the usage columns. If not, the JSON output is
-// {"buckets": [...]}.
+// showBuckets prints buckets in the selected output format. By default, the JSON output is
+// {"buckets": [...]}. Commands that act on one bucket set single: the JSON output is then just that
+// bucket's object, and the table omits the ITEMS and BYTES columns.
 func showBuckets(env *cmdenv.Env, buckets []client.Bucket, single bool) error {
 	switch env.Output {
 	case cmdenv.JSON:

@@ -1,2 +1,3 @@
-// Package bucketcmd implements starling bucket, which creates, alters, lists and drops buckets.
+// Package bucketcmd implements starling bucket and starling index, which manage buckets and their
+// secondary indexes.
 package bucketcmd

@@ -104,6 +104,7 @@ func indexDropCommand(env *cmdenv.Env) *cobra.Command {
 	}
 }
 
+// showIndexes prints indexes in the selected output format. With -o json, it prints asJSON instead.
 func showIndexes(env *cmdenv.Env, asJSON any, indexes ...client.Index) error {
 	switch env.Output {
 	case cmdenv.JSON:

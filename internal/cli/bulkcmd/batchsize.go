@@ -8,7 +8,8 @@ import (
 const (
 	// maxBatchRows is the largest batch that a server accepts.
 	maxBatchRows = 1000
-	// fastBatchTime is the longest time in which a batch counts as fast. A short timeout lowers it.
+	// fastBatchTime is the upper limit of batchSizer.fastTime, the latency up to which batches may
+	// grow.
 	fastBatchTime = 250 * time.Millisecond
 )
 
@@ -16,12 +17,14 @@ const (
 // not cause timeouts on a slow cluster or network. It is safe for concurrent use.
 type batchSizer struct {
 	minRows, maxRows int
-	fastTime         time.Duration
-	rows             atomic.Int64
+	// fastTime is the latency up to which a batch counts as fast, so that later batches may grow.
+	fastTime time.Duration
+	// rows is the current limit on the number of rows per batch.
+	rows atomic.Int64
 }
 
-// newBatchSizer returns a sizer that starts at rows, and stays there if fixed is set. timeout is the
-// timeout of one batch.
+// newBatchSizer returns a sizer whose initial batch size is rows. If fixed is set, the size never
+// changes. timeout is the timeout of one batch.
 func newBatchSizer(rows int, fixed bool, timeout time.Duration) *batchSizer {
 	s := &batchSizer{minRows: rows, maxRows: maxBatchRows, fastTime: min(fastBatchTime, timeout/10)}
 	if fixed {
@@ -33,8 +36,9 @@ func newBatchSizer(rows int, fixed bool, timeout time.Duration) *batchSizer {
 
 func (s *batchSizer) limit() int { return int(s.rows.Load()) }
 
-// record adjusts the size after a batch of n rows took the given time, including retries. A fast
-// batch raises the size to twice its own, and a slow one resets it.
+// record adjusts the batch size after a batch of n rows took the given time, including retries. If
+// the batch was fast, the size grows to 2*n, up to maxRows. If it was very slow, the size drops
+// back to minRows.
 func (s *batchSizer) record(n int, took time.Duration) {
 	switch {
 	case took <= s.fastTime:

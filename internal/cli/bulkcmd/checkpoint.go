@@ -1,7 +1,8 @@
 package bulkcmd
 
-// checkpointTracker computes the checkpoint of an import: the last input line such that it and all
-// earlier lines have been processed. Workers can complete lines in any order.
+// checkpointTracker computes the checkpoint of an import. Workers complete input lines in any
+// order, and the checkpoint is the last line before the first gap. For example, if lines 1, 2 and 4
+// are complete, the checkpoint is line 2.
 type checkpointTracker struct {
 	// line is the checkpoint: all input lines up to and including it are complete. offset is the
 	// byte offset just after that line.
@@ -19,8 +20,8 @@ func newCheckpointTracker(line int, offset int64) *checkpointTracker {
 	return &checkpointTracker{line: line, offset: offset, endOffsets: make(map[int]int64)}
 }
 
-// markComplete records that a line, which ends at the byte offset end, was stored, skipped or
-// permanently rejected. It advances the checkpoint as far as possible.
+// markComplete records that a line was stored, skipped or permanently rejected, and advances the
+// checkpoint as far as possible. end is the byte offset just after the line.
 func (t *checkpointTracker) markComplete(line int, end int64) {
 	if t.firstRetryLine > 0 && line > t.firstRetryLine {
 		return // the checkpoint cannot reach this line in this run

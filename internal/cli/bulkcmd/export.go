@@ -155,7 +155,8 @@ func runExport(ctx context.Context, env *cmdenv.Env, c *client.Client, f *export
 	return nil
 }
 
-// prefetchPage waits for the first page of a scan, and returns an iterator over all of its pages.
+// prefetchPage waits for the first page of a scan, so that an early failure is returned right away.
+// The returned iterator yields all pages, including the first.
 func prefetchPage(next func() (client.Page, error, bool)) (iter.Seq2[client.Page, error], error) {
 	page, err, ok := next()
 	if err != nil {
@@ -183,7 +184,8 @@ type exportState struct {
 	Resume  []byte `json:"resume"`
 	Offset  int64  `json:"offset"`
 	Records int    `json:"records"`
-	Skipped int    `json:"left_out"`
+	// Skipped counts the items that were left out because they have siblings.
+	Skipped int `json:"left_out"`
 }
 
 // exportOutput is the destination of an export: stdout, or a file with an accompanying state file.
@@ -290,9 +292,9 @@ func (o *exportOutput) saveCheckpoint() error {
 	return o.stateFile.save(o.state)
 }
 
-// finish closes the output. If the export is complete, it removes the state file. If the export
-// failed, it saves the state file, or removes the output file if there is no position to resume
-// from.
+// finish closes the output. After a complete export, it removes the state file. After a failure, it
+// saves the state file for --resume. If the export failed before it had a position to resume from,
+// finish removes the output file instead.
 func (o *exportOutput) finish(complete bool) error {
 	if o.file == nil {
 		return o.Flush()

@@ -13,8 +13,8 @@ import (
 	"github.com/starling-db/starling/internal/cli/render"
 )
 
-// progressSteps is the number of steps in the export's progress bar. The scan's progress, a
-// fraction from 0 to 1, is scaled to it.
+// progressSteps is the number of steps in the export's progress bar. A scan reports its progress as
+// a fraction from 0 to 1, which is multiplied by progressSteps.
 const progressSteps = 1000
 
 // exporter writes the items of a bucket scan to the export's output, page by page.

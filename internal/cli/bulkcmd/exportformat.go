@@ -11,9 +11,9 @@ import (
 	"github.com/starling-db/starling/internal/cli/render"
 )
 
-// exportKeyFields names the JSON fields that hold the key in an exported item. An export needs no
-// --partition-key or --sort-key flag to be imported, but the import still treats the file as an
-// export if those flags name these fields.
+// exportKeyFields names the JSON fields that hold the key in an exported item. Setting
+// --partition-key or --sort-key normally makes an import treat its input as plain JSON rows. If the
+// flags name these fields, however, the import still recognizes the export format.
 var exportKeyFields = keyFields{Partition: "partition_key", Sort: "sort_key"}
 
 var errNotExportFormat = errors.New(

@@ -25,8 +25,8 @@ const importStateSuffix = ".starling-import"
 // importTimeout is the timeout for one batch if --timeout is not given.
 const importTimeout = 30 * time.Second
 
-// defaultRetryTimeout is the default of --retry-timeout. Servers deduplicate retries of a request
-// ID for one minute, so this timeout is well below that.
+// defaultRetryTimeout is the default of --retry-timeout. It is well below one minute, because
+// servers deduplicate the retries of a request only for that long.
 const defaultRetryTimeout = 30 * time.Second
 
 type importFlags struct {
@@ -132,8 +132,10 @@ func (f *importFlags) validate(path string) error {
 // written items for siblings.
 type importCallOptions struct {
 	write, read []client.CallOption
-	// alwaysReadBack is set if the reads may involve more replicas than the writes and the bucket's
-	// R do. Written.OnlyVersion is then no substitute for a read.
+	// alwaysReadBack forces the importer to read every written item to check for siblings. That
+	// read is normally skipped if the write reports Written.OnlyVersion. alwaysReadBack is set if
+	// the flags request a read consistency level that differs from the write level, because the
+	// read may then reach replicas that the write did not check.
 	alwaysReadBack bool
 }
 
@@ -200,10 +202,11 @@ func clusterID(ctx context.Context, c *client.Client) (string, error) {
 
 // importReport is the JSON summary of an import.
 type importReport struct {
-	Rows      int     `json:"rows"`
-	Replaced  int     `json:"replaced"`
-	Failed    int     `json:"failed"`
-	Expired   int     `json:"expired,omitempty"`
+	Rows     int `json:"rows"`
+	Replaced int `json:"replaced"`
+	Failed   int `json:"failed"`
+	Expired  int `json:"expired,omitempty"`
+	// Collapsed counts the items with siblings for which only the latest value was imported.
 	Collapsed int     `json:"collapsed,omitempty"`
 	Complete  bool    `json:"complete"`
 	Seconds   float64 `json:"seconds"`

@@ -129,9 +129,9 @@ func (i *importer) getWithRetry(ctx context.Context, keys []client.Key) []client
 	return outcomes
 }
 
-// retry calls attempt with the indexes 0 to n-1, and then again, with backoff, with the indexes
-// that failed with a temporary error, until --retry-timeout expires. failure returns the latest
-// error for an index.
+// retry processes n items, which it identifies by the indexes 0 to n-1. It first calls attempt with
+// all indexes. It then retries the items that failed temporarily, with backoff, until
+// --retry-timeout expires. failure must return the latest error of the item with the given index.
 func (i *importer) retry(ctx context.Context, n int, attempt func(indexes []int), failure func(n int) error) {
 	indexes := make([]int, n)
 	for k := range indexes {
@@ -146,9 +146,12 @@ func (i *importer) retry(ctx context.Context, n int, attempt func(indexes []int)
 				break
 			}
 		}
-		chunkRows = i.flags.batchSize // a batch that has grown may have failed because of its size
+		// The batchSizer may have made the batch too large to succeed, so retry in chunks of the
+		// initial batch size.
+		chunkRows = i.flags.batchSize
 		indexes = slices.DeleteFunc(indexes, func(n int) bool {
-			// A missing permission is not a fault of the row, so the import can resume at that row.
+			// Do not retry a permission error now. isPermanent excludes that error because the row
+			// itself is valid: a resumed import must try the row again.
 			return failure(n) == nil || isPermanent(failure(n)) || errors.Is(failure(n), client.ErrPermission)
 		})
 		if len(indexes) > 0 && (time.Now().Add(delay).After(deadline) || !workers.Sleep(ctx, delay)) {
@@ -157,18 +160,21 @@ func (i *importer) retry(ctx context.Context, n int, attempt func(indexes []int)
 	}
 }
 
-// assignRequestID assigns a new request ID, which servers use to deduplicate retries, to an item.
-// putWithRetry reuses the ID until a server rejects it as too old.
+// assignRequestID gives item a new request ID. Servers use the ID to deduplicate retries, so
+// putWithRetry keeps it until a server rejects it as too old.
 func (i *importer) assignRequestID(item *client.PutItem) (err error) {
 	item.RequestID, err = i.client.NewRequestID()
 	return err
 }
 
-// replaceSiblings makes the imported value the only version of each stored item. Unless a read
-// quorum confirmed that with the write, it reads the item back and, if the item has siblings,
-// rewrites the value with the causal context of that read. The version count returned by the put is
-// not enough, because it comes from one replica, which may have missed an earlier write. Reading
-// before the put would let an intervening write become a sibling.
+// replaceSiblings makes the imported value the only version of each stored item, and returns the
+// number of items in which it replaced other versions. It reads each item back. If the item has
+// siblings, it writes the value again with the causal context of that read.
+//
+// The read is normally skipped if a read quorum reported no other version during the put
+// (Written.OnlyVersion). Written.Versions cannot serve that purpose: it comes from one replica,
+// which may have missed an earlier write. Reading before the put would not work either, because a
+// write between the read and the put would become a sibling.
 func (i *importer) replaceSiblings(ctx context.Context, items []client.PutItem, outcomes []client.PutOutcome) int {
 	var indexes []int
 	var keys []client.Key
@@ -202,11 +208,12 @@ func (i *importer) replaceSiblings(ctx context.Context, items []client.PutItem, 
 	return replaced
 }
 
-// maxConcurrentOverwrites limits the calls in flight of one overwriteUnreadable call.
+// maxConcurrentOverwrites limits the concurrent Set requests of one overwriteUnreadable call.
 const maxConcurrentOverwrites = 16
 
-// overwriteUnreadable is like replaceSiblings, but for the items at indexes, which the user may
-// write but not read. It uses Set, for which the node reads the item on the user's behalf.
+// overwriteUnreadable removes siblings when the user has write permission but no read permission.
+// It rewrites the items at the given indexes with Client.Set, which makes the node read each item's
+// causal context on the user's behalf.
 func (i *importer) overwriteUnreadable(
 	ctx context.Context, items []client.PutItem, indexes []int, outcomes []client.PutOutcome,
 ) (replaced int) {

@@ -198,6 +198,7 @@ func (i *importer) nextRow() (row, error) {
 			return row{}, err
 		case err != nil:
 			i.finishRow(r, err, false)
+		// parse leaves r.item empty if all values of an exported item have expired.
 		case len(r.item.Key.Partition) == 0:
 			i.numExpired++
 			i.finishRow(r, nil, false)

@@ -266,8 +266,8 @@ func stageChanges(ctx context.Context, env *cmdenv.Env, s client.Staging) error 
 	})
 }
 
-// supersededChanges compares two lists of staged changes. It returns each change in before whose
-// node has a different change in after.
+// supersededChanges returns the staged changes that were replaced by a different change for the
+// same node. before and after list the staged changes before and after a staging request.
 func supersededChanges(before, after []client.RingChange) (replaced []client.RingChange) {
 	for _, b := range before {
 		if b.Node != "" && slices.ContainsFunc(after,
@@ -280,9 +280,9 @@ func supersededChanges(before, after []client.RingChange) (replaced []client.Rin
 	return replaced
 }
 
-// stageJoinOfConnectedNode stages the addition of the node at --addr. Only members can stage
-// changes, so stageJoinOfConnectedNode gets their addresses from that node and sends the request to
-// them.
+// stageJoinOfConnectedNode stages the addition of the node at --addr. That node is not a member
+// yet, and only members can stage changes. The function therefore asks the node for the members'
+// addresses, and sends the request to a member.
 func stageJoinOfConnectedNode(ctx context.Context, env *cmdenv.Env, change client.RingChange) error {
 	var members []string
 	s, err := localStatus(ctx, env)

@@ -63,8 +63,8 @@ the command, the rebalance continues; run the same command again to resume.`,
 	return cmd
 }
 
-// Shrink is like "starling cluster scale --leave-only". counts maps the name of each group of
-// nodes to the number of nodes that remain in it, which may be zero.
+// Shrink is like "starling cluster scale --leave-only". counts maps the name of each node set (see
+// nodeSet) to the number of nodes to keep, which may be zero.
 func Shrink(ctx context.Context, env *cmdenv.Env, c *client.Client, counts map[string]int) error {
 	s := scaler{env: env, c: c, target: scaleTarget{leaveOnly: true}}
 	for _, name := range slices.Sorted(maps.Keys(counts)) {
@@ -140,8 +140,9 @@ func (s *scaler) run(ctx context.Context) error {
 	}
 }
 
-// isTransient reports whether an error may be transient, such as a node restart or a lost response.
-// The next poll reveals whether the request took effect.
+// isTransient reports whether err may have a temporary cause, such as a node restart or a lost
+// response. The scaler continues after such an error, because its next poll of the cluster reveals
+// whether the request took effect.
 func isTransient(err error) bool {
 	for _, transient := range []error{
 		client.ErrUnavailable, client.ErrConnect, client.ErrOutcomeUnknown, client.ErrOverloaded,
@@ -186,8 +187,9 @@ func (s *scaler) runNextStep(ctx context.Context, v scaleState) (done bool, err 
 	return false, s.startRebalance(ctx, next)
 }
 
-// startRebalance stages and applies the topology changes in next. If the cluster rejects a plan
-// that adds nodes, it returns nil until s.joinDeadline, so that the next poll tries again.
+// startRebalance stages and applies the topology changes in next. The cluster may reject a join
+// because the new node is not ready yet. Until s.joinDeadline, startRebalance returns nil in that
+// case, so that the scaler tries again after its next poll.
 func (s *scaler) startRebalance(ctx context.Context, next scaleStep) error {
 	err := s.stageAndApply(ctx, next)
 	joins := slices.ContainsFunc(next.changes, func(c client.RingChange) bool { return c.Kind == client.AddNode })
@@ -230,8 +232,8 @@ func (s *scaler) stageAndApply(ctx context.Context, next scaleStep) error {
 	return err
 }
 
-// stage stages the topology changes in next that are not staged yet, and discards the staged
-// changes that the scaling target does not need.
+// stage stages the topology changes in next.toStage, and discards the staged changes of the nodes
+// in next.nodesToUnstage.
 func (s *scaler) stage(ctx context.Context, next scaleStep) error {
 	if len(next.toStage)+len(next.nodesToUnstage) == 0 {
 		return nil

@@ -122,9 +122,9 @@ func (s scaleTarget) nextStep(v scaleState) (scaleStep, error) {
 	}, nil
 }
 
-// stepDuringRebalance returns a step that waits for the rebalance in progress, or an error if that
-// rebalance does anything other than add or remove nodes of s.sets. The rebalance may lead to a
-// different node count than s requests; a later step corrects that.
+// stepDuringRebalance returns a step that waits for the rebalance in progress. It returns an error
+// instead if the rebalance is unrelated to scaling, which only adds or removes nodes of s.sets. If
+// the rebalance ends with a different node count than s requests, a later step corrects the count.
 func (s scaleTarget) stepDuringRebalance(r *client.RingDescription) (scaleStep, error) {
 	var last client.RingEvent
 	if n := len(r.History); n > 0 {

@@ -11,9 +11,10 @@ import (
 	"github.com/starling-db/starling/internal/workers"
 )
 
-// A node learns about a new bucket through gossip, and does not list the bucket until then.
-// FindBucket polls up to maxBucketPolls times, bucketPollInterval apart. If the user may not ask
-// whether the bucket exists, FindBucket assumes after unconfirmedBucketPolls that it does not.
+// Polling limits of FindBucket. A node does not list a new bucket until it learns about the bucket
+// through gossip. If Client.Locate confirms that the bucket exists, FindBucket polls the list up to
+// maxBucketPolls times. If the user lacks the permission to call Locate, FindBucket reports the
+// bucket as missing after unconfirmedBucketPolls polls.
 const (
 	unconfirmedBucketPolls = 20
 	maxBucketPolls         = 100

@@ -98,8 +98,8 @@ func (env *Env) ClientRunE(
 	}
 }
 
-// QueryRunE returns a RunE function that sends one request with query and prints the response with
-// show.
+// QueryRunE returns a cobra RunE function for a command that sends a single request. query is the
+// client method that sends the request, and show prints the response.
 func QueryRunE[T any](
 	env *Env, query func(*client.Client, context.Context, ...client.CallOption) (T, error), show func(*Env, T) error,
 ) func(*cobra.Command, []string) error {

@@ -20,7 +20,8 @@ type HTTPClient struct {
 	scheme  string
 	token   string
 	cluster string
-	// nodesByAddr counts the nodes that may be reachable at each HTTP address.
+	// nodesByAddr counts, for each HTTP address, the nodes that have it as a candidate (see
+	// httpAddrs). A count above 1 means that the address does not identify a node.
 	nodesByAddr map[string]int
 }
 
@@ -48,8 +49,9 @@ func (env *Env) NewHTTPClient(cluster string, nodes []client.NodeStatus, timeout
 }
 
 // Get fetches a path from node n and returns the body, truncated to maxBytes. If the HTTP status is
-// not 200, Get returns both the body and an error. It returns no body if another node may have
-// answered, as happens when n advertises a loopback address or its address has been reused.
+// not 200, Get returns both the body and an error. A request can reach the wrong node if n
+// advertises a loopback address or its address has been reused. Get therefore returns only an error
+// unless it can confirm that n answered.
 func (p *HTTPClient) Get(ctx context.Context, n client.NodeStatus, path string, maxBytes int64) ([]byte, error) {
 	if n.HTTPAddr == "" {
 		return nil, errors.New("the node has no HTTP port")
@@ -69,9 +71,9 @@ func (p *HTTPClient) Get(ctx context.Context, n client.NodeStatus, path string, 
 	return nil, errs[0] // the error for the advertised address
 }
 
-// httpAddrs returns the addresses at which to try the HTTP port of n, in order. An address on the
-// client host is followed by one on the peer host, because several nodes may share a client host
-// that forwards a different port to each.
+// httpAddrs returns the candidate addresses of n's HTTP port, in the order in which to try them. If
+// the HTTP address has the same host as n.ClientAddr, that host may be a port forwarder that
+// several nodes share. The host of n.PeerAddr is then added as a second candidate.
 func httpAddrs(n client.NodeStatus) []string {
 	addr := nodehttp.Addr(n.HTTPAddr, n.ClientAddr, n.PeerAddr)
 	host, port, err := net.SplitHostPort(addr)
@@ -85,7 +87,8 @@ func httpAddrs(n client.NodeStatus) []string {
 // maxNodeReportBytes limits the size of the /debug/node page.
 const maxNodeReportBytes = 1 << 20
 
-// answeredBy reports whether a response from addr that carried the given node ID came from n.
+// answeredBy reports whether n is the node that responded at addr. id is the node ID in the
+// response's header, or "" if there was none.
 func (p *HTTPClient) answeredBy(ctx context.Context, n client.NodeStatus, addr, id string) bool {
 	if id != "" {
 		return id == n.ID.String()
@@ -102,9 +105,9 @@ func (p *HTTPClient) answeredBy(ctx context.Context, n client.NodeStatus, addr, 
 		}
 		return json.Unmarshal(body, &report) == nil && report.Name == n.Name && report.Settings.Cluster == p.cluster
 	}
-	// The node is too old to have that page, or the user may not read it. A live node's address is
-	// still unambiguous, unless nodes share it, or it is a loopback address and the node may be on
-	// another machine.
+	// The node is too old to serve /debug/node, or the user may not read it. Trust the address if n
+	// is alive and no other node shares the address. Trust a loopback address only if n's peer
+	// address is also loopback; otherwise n may be on another machine.
 	return n.Liveness == client.Alive && p.nodesByAddr[addr] <= 1 &&
 		(!nodehttp.IsLoopback(addr) || nodehttp.IsLoopback(n.PeerAddr))
 }

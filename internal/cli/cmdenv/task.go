@@ -31,9 +31,9 @@ func (env *Env) AwaitTask(
 	return t, err
 }
 
-// CheckTaskResult returns an error unless the finished task t succeeded. It prints the reason for a
-// failure, and, for a repair task, the error of each pair of nodes (t.Parts) that could not be
-// compared.
+// CheckTaskResult returns an error, and prints the reason, unless the finished task t succeeded. A
+// repair task has one entry in t.Parts for each pair of nodes that it compares. The errors of those
+// entries are printed too.
 func (env *Env) CheckTaskResult(t *client.Task) error {
 	for _, p := range t.Parts {
 		if p.Error != "" {

@@ -23,8 +23,8 @@ func CheckSiblings(mode string) error {
 	return nil
 }
 
-// SelectVersions returns the versions of an item to output for the --siblings value mode. tooMany
-// is set if the item has several values and mode is SiblingsError.
+// SelectVersions returns the versions of an item to output. mode is the value of --siblings.
+// tooMany is set if the item has several values and mode is SiblingsError.
 func SelectVersions(versions []client.Version, mode string) (selected []client.Version, tooMany bool) {
 	switch {
 	case render.CountValues(versions) < 2:

@@ -21,7 +21,8 @@ const (
 	lastArchiveFile = "last-archive"
 )
 
-// openDevArchive is like initDevArchive, but only warns if the default archive is unusable.
+// openDevArchive calls initDevArchive. If that fails and --archive was not given, it prints a
+// warning and returns a zero ArchiveSetup, so that the cluster starts without backups.
 func openDevArchive(ctx context.Context, env *cmdenv.Env, f devFlags) (backupcmd.ArchiveSetup, error) {
 	archive, err := initDevArchive(ctx, f)
 	if err != nil && f.archive == "" && ctx.Err() == nil {
@@ -43,9 +44,10 @@ func initDevArchive(ctx context.Context, f devFlags) (backupcmd.ArchiveSetup, er
 	return backupcmd.InitArchive(ctx, filepath.Join(dir, "objects"), filepath.Join(dir, "key"), store.Options{})
 }
 
-// configureBackups enables backups to archive, or disables them if it has no location. If the archive
-// is not the previous run's, it lacks earlier changes, so backups restart with a full backup. A restart
-// with the same default archive changes nothing, so that "starling backup disable" stays in effect.
+// configureBackups enables backups to archive, or disables backups if archive.Archive is empty. An
+// archive that the previous run did not use lacks the earlier changes, so backups then start over
+// with a full backup. If both runs use the same default archive, configureBackups does nothing, so
+// that an earlier "starling backup disable" stays in effect.
 func (d *devCluster) configureBackups(ctx context.Context, f devFlags, archive backupcmd.ArchiveSetup) error {
 	file := filepath.Join(f.dir, lastArchiveFile)
 	previous, err := os.ReadFile(file)

@@ -31,8 +31,8 @@ import (
 const (
 	// maxDevNodes is the maximum size of a development cluster.
 	maxDevNodes = 9
-	// discoveryTimeout and pollInterval are the timeout and the polling interval for waiting until
-	// every node sees all nodes as ready.
+	// At startup, the command waits up to discoveryTimeout until every node sees all nodes as
+	// ready. It checks every pollInterval.
 	discoveryTimeout = 10 * time.Second
 	pollInterval     = 50 * time.Millisecond
 )
@@ -262,9 +262,9 @@ func (d *devCluster) awaitReady(ctx context.Context) error {
 	return nil
 }
 
-// onNodeStopped handles d.nodes[i] stopping on its own. If the node has left the cluster and was
-// not the last one, onNodeStopped deletes its data and removes it from d.nodes, and the other nodes
-// keep running. Any other stop is an error.
+// onNodeStopped is called when d.nodes[i] has stopped by itself. If the node has left the cluster
+// and other nodes remain, onNodeStopped deletes the node's data and removes the node from d.nodes.
+// In any other case, it returns an error.
 func (d *devCluster) onNodeStopped(i int) error {
 	n := d.nodes[i]
 	if !errors.Is(n.Err(), node.ErrDeparted) || len(d.nodes) == 1 {

@@ -18,12 +18,13 @@ import (
 )
 
 const (
-	// retentionDays is the period of point-in-time recovery in the default archive.
+	// retentionDays is how many days of backups the default archive retains.
 	retentionDays = 2
 	pruneInterval = time.Hour
 )
 
-// startPruning prunes an archive in the background, now and then periodically. stop waits for it to end.
+// startPruning starts a goroutine that prunes an archive immediately and then every pruneInterval.
+// The returned function cancels the goroutine and waits for it to exit.
 func startPruning(ctx context.Context, setup backupcmd.ArchiveSetup, log *slog.Logger) (stop func()) {
 	ctx, cancel := context.WithCancel(ctx)
 	var running sync.WaitGroup

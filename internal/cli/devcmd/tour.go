@@ -176,8 +176,8 @@ func (t *tour) run(ctx context.Context) error {
 	return t.env.Stdout.Flush()
 }
 
-// runStep executes one step. If ctx is canceled, because a server exited unexpectedly or the user
-// interrupted the tour, runStep returns the cause of the cancellation instead of the step's error.
+// runStep executes one step. ctx is canceled if a server exits unexpectedly or the user interrupts
+// the tour. runStep then returns the cause of the cancellation instead of the step's error.
 func (t *tour) runStep(ctx context.Context, step tourStep) error {
 	if ctx.Err() != nil {
 		return context.Cause(ctx)

@@ -94,8 +94,8 @@ func checkNoHints(h *client.Hints) error {
 	return nil
 }
 
-// checkOwnerHasVersion checks that the node named owner responded to a read with only the version
-// that dot identifies, and did not need read repair.
+// checkOwnerHasVersion checks the named owner's response to the read r. The owner must have
+// returned exactly one version, identified by dot, and must not have needed read repair.
 func checkOwnerHasVersion(r *client.Result, owner string, dot client.Dot) error {
 	if r.Explain == nil {
 		return errors.New("the read response has no --explain trace")

@@ -44,8 +44,8 @@ func (e *serverExitError) Error() string {
 // stopGracePeriod is how long a server may take to shut down gracefully before it is killed.
 const stopGracePeriod = 20 * time.Second
 
-// stopTourCluster stops all servers. If graceful is set, as it is when their data will be kept, it
-// lets them shut down cleanly before it kills any that remain.
+// stopTourCluster kills all servers. If graceful is set, it first gives them time to shut down
+// cleanly. The tour sets graceful when it keeps the servers' data (--keep).
 func stopTourCluster(c *spawn.Cluster, graceful bool) {
 	if graceful {
 		_ = spawn.StopAll(c.Servers, stopGracePeriod) // killing a server that times out is harmless

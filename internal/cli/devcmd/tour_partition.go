@@ -15,11 +15,12 @@ import (
 )
 
 const (
+	// The keys and buckets of the shopping cart (a set) and the counter that the tour writes.
 	tourCart, tourCartBucket       = "cart:42", "collections"
 	tourCounter, tourCounterBucket = "visits", "counters"
 
-	// tourPartition is how long the tour isolates a node, and tourPartitionDelay how long the node
-	// may take to begin.
+	// tourPartition is the duration of the network partition that isolates one node. After
+	// requesting the partition, the tour waits tourPartitionDelay for it to take effect.
 	tourPartition      = 2 * time.Second
 	tourPartitionDelay = 400 * time.Millisecond
 )
@@ -31,7 +32,8 @@ func (t *tour) survivePartition(ctx context.Context) error {
 			return err
 		}
 	}
-	// An ordinary client would avoid the isolated node, so each of these uses only one node.
+	// An ordinary client would route around the isolated node. Create one client per node instead,
+	// each of which sends all requests to that node.
 	nodes := make(map[string]*client.Client)
 	for _, n := range t.cluster.Servers {
 		conn, err := grpc.NewClient("passthrough:///"+n.Client, grpc.WithTransportCredentials(insecure.NewCredentials()))
@@ -57,8 +59,9 @@ func (t *tour) survivePartition(ctx context.Context) error {
 	return nil
 }
 
-// writeOnBothSides isolates an owner of both the cart and the counter, and writes to it and to other
-// owners. Each key has three owners among five nodes, so the keys always share one.
+// writeOnBothSides creates a network partition, and writes the cart and the counter on both sides
+// of it. The isolated node is an owner of both keys. Such a node always exists, because each key
+// has three owners among five nodes.
 func (t *tour) writeOnBothSides(ctx context.Context, nodes map[string]*client.Client) error {
 	cartOwners, cartErr := ownerNames(ctx, nodes[t.entryNode.Name], tourCartBucket, tourCart)
 	counterOwners, counterErr := ownerNames(ctx, nodes[t.entryNode.Name], tourCounterBucket, tourCounter)
@@ -74,7 +77,8 @@ func (t *tour) writeOnBothSides(ctx context.Context, nodes map[string]*client.Cl
 	t.narrate("The tour cuts %s off from the other nodes for %v. Clients on both sides keep writing with W = 1:\n",
 		isolated, tourPartition)
 	err := retry(ctx, func(ctx context.Context) error {
-		// Once it is isolated, the node cannot learn of the new buckets.
+		// Make sure that the node knows the new buckets. It cannot learn of them once it is
+		// isolated.
 		for _, bucket := range []string{tourCartBucket, tourCounterBucket} {
 			if _, err := nodes[isolated].Locate(ctx, bucket, []byte(tourCart)); err != nil {
 				return err

@@ -19,9 +19,8 @@ import (
 )
 
 const (
-	// maxBundleBytesPerNode and bundleNodeTimeout limit the size of the data fetched from one node
-	// and the time spent fetching it. bundleConcurrency is the number of nodes that are queried
-	// concurrently.
+	// A debug bundle fetches at most maxBundleBytesPerNode from each node, for at most
+	// bundleNodeTimeout. It queries bundleConcurrency nodes at a time.
 	maxBundleBytesPerNode = 2 << 20
 	bundleNodeTimeout     = 10 * time.Second
 	bundleConcurrency     = 8

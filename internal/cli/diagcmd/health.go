@@ -32,9 +32,9 @@ import (
 )
 
 const (
-	// healthTimeout is the default time limit of a health check. It is short so that the command
-	// finishes before its caller, such as a container's readiness probe, times out. --timeout
-	// overrides it.
+	// healthTimeout is the time limit of a health check if --timeout is not given. It is short
+	// because callers such as container readiness probes have their own timeouts, and the command
+	// should finish first.
 	healthTimeout = 3 * time.Second
 	// maxProbeBodyBytes limits how many bytes of a node's response are shown.
 	maxProbeBodyBytes = 4 << 10

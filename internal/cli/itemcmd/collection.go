@@ -73,7 +73,7 @@ fields. A field keeps the newest of any concurrent values.` + collectionBucketHe
 	return cmd
 }
 
-// collectionWrite is a kind of command that changes a set or map.
+// collectionWrite identifies an operation that changes a set or map.
 type collectionWrite int
 
 const (
@@ -82,7 +82,8 @@ const (
 	setField
 )
 
-// collectionWriteCommand adds the flags and RunE of a write to cmd, and returns cmd.
+// collectionWriteCommand turns cmd into a command that changes a set or map, by adding flags and a
+// RunE function. It returns cmd.
 func collectionWriteCommand(env *cmdenv.Env, kind collectionWrite, cmd *cobra.Command) *cobra.Command {
 	f := requestFlags{env: env}
 	cmd.RunE = func(cmd *cobra.Command, args []string) error {
@@ -119,7 +120,8 @@ func collectionWriteCommand(env *cmdenv.Env, kind collectionWrite, cmd *cobra.Co
 	return cmd
 }
 
-// collectionReadCommand adds the flags and RunE of a read to cmd, and returns cmd.
+// collectionReadCommand turns cmd into a command that reads a set or map, by adding flags and a
+// RunE function that calls read. It returns cmd.
 func collectionReadCommand(
 	env *cmdenv.Env, read func(context.Context, collectionCall) error, cmd *cobra.Command,
 ) *cobra.Command {
@@ -147,7 +149,8 @@ func collectionReadCommand(
 	return cmd
 }
 
-// collectionCall is a request for one element or field or, if key.Sort is nil, a whole collection.
+// collectionCall is a request to a collection (a set or map). key.Sort names one set element or map
+// field. If key.Sort is nil, the request covers the whole collection.
 type collectionCall struct {
 	*requestFlags
 	client *client.Client

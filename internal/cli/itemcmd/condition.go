@@ -12,9 +12,8 @@ import (
 	"github.com/starling-db/starling/internal/cli/cmdflag"
 )
 
-// conditionFlags holds the flags of a conditional write to a linearizable bucket: the --if-* flags
-// and
-// --fence, the fencing token of a lease.
+// conditionFlags holds the flags of a conditional write to a linearizable bucket: the --if-* flags,
+// and --fence, which passes the fencing token of a lease.
 type conditionFlags struct {
 	ifAbsent, ifPresent bool
 	ifVersion, ifValue  string

@@ -49,7 +49,9 @@ func incrementCommand(env *cmdenv.Env, name, short string, sign int64) *cobra.Co
 				return err
 			}
 			add := func(ctx context.Context, c *client.Client, opts ...client.CallOption) error {
-				// With a request ID, the counter tracks this writer for one minute instead of ten.
+				// To deduplicate retries, a counter remembers its recent writers, and each run of
+				// this command is a new writer. With an explicit request ID, the counter can forget
+				// the writer after one minute instead of ten.
 				id, err := c.NewRequestID()
 				if err != nil {
 					return err
@@ -110,8 +112,9 @@ func (f *requestFlags) setDefaultBucket(cmd *cobra.Command, name string) {
 	f.bucket, cmd.Flag("bucket").DefValue = name, name
 }
 
-// withDefaultBucket is like withClient. If write fails because the command's default bucket does not
-// exist, it creates that bucket and repeats the write.
+// withDefaultBucket is like withClient, but creates the command's default bucket on first use. If
+// write fails because that bucket does not exist, withDefaultBucket creates it and calls write
+// again.
 func (f *requestFlags) withDefaultBucket(
 	cmd *cobra.Command, bucket client.Bucket, write func(context.Context, *client.Client, ...client.CallOption) error,
 ) error {

@@ -18,6 +18,7 @@ type requestFlags struct {
 	env     *cmdenv.Env
 	bucket  string
 	sortKey string
+	// context is the value of --context: an encoded causal context from an earlier read.
 	context string
 	cmdflag.Consistency
 	ttl       cmdflag.TTL

@@ -8,7 +8,8 @@ import (
 	"github.com/starling-db/starling/client"
 )
 
-// queryArgs requires one partition key or, with --index, any number of field values.
+// queryArgs validates the arguments of the query command: a bucket followed by one partition key.
+// With --index, the bucket is followed by any number of field values instead.
 func queryArgs(cmd *cobra.Command, args []string) error {
 	if cmd.Flags().Changed("index") {
 		return cobra.MinimumNArgs(1)(cmd, args)

@@ -20,8 +20,9 @@ func (f *requestFlags) addSessionFlag(cmd *cobra.Command) {
 		"keep a session token in `FILE`; commands that share the file see each other's reads and writes")
 }
 
-// runInSession runs call in the session that the file of --session holds. It saves the new token
-// even if call fails, because a read that finds no value also advances the session.
+// runInSession resumes a session from the token in the --session file, runs call in that session,
+// and saves the updated token. It saves the token even if call fails, because a read that finds no
+// value also advances the session.
 func (f *requestFlags) runInSession(
 	ctx context.Context, c *client.Client, opts []client.CallOption,
 	call func(context.Context, *client.Client, ...client.CallOption) error,
@@ -45,8 +46,8 @@ func (f *requestFlags) runInSession(
 
 const sessionFileMode fs.FileMode = 0o600
 
-// readSessionFile returns the concatenation of the tokens in a file. It creates a missing file, so
-// that an unusable path fails before the request is sent.
+// readSessionFile returns the session tokens in a file, concatenated without whitespace. It creates
+// the file if it is missing, so that an unusable path fails before the request is sent.
 func readSessionFile(path string) (string, error) {
 	if path == "" {
 		return "", errors.New("the file name is empty")

@@ -10,9 +10,9 @@ import (
 	"github.com/starling-db/starling/internal/shellquote"
 )
 
-// commandLine builds a starling command line to suggest to the user. It consists of the subcommand
-// verb, the item's key, the value if it is not empty, the flags that locate the item, and the given
-// flags.
+// commandLine builds a starling command line to suggest to the user. verb is the subcommand, such
+// as "put". Its arguments are the item's partition key and, unless it is empty, value. commandLine
+// adds --addr, -b and --sort as needed to locate the item, followed by flags.
 func (f *requestFlags) commandLine(verb string, key client.Key, value string, flags ...string) string {
 	arguments := []string{render.ShellQuote(key.Partition)}
 	if value != "" {
@@ -48,9 +48,9 @@ func (f *requestFlags) resolveSiblingsCommand(key client.Key, context client.Con
 	return f.commandLine("put", key, "VALUE", "--context", context.String())
 }
 
-// sortKeyAdvice returns advice for a user who omitted --sort although the partition key has items
-// with sort keys. It returns "" if there are no such items. The check costs a read, so it is
-// skipped in non-interactive use.
+// sortKeyAdvice helps a user who may have forgotten --sort. If key has no sort key but other items
+// exist under its partition key, it returns advice on how to select them. Otherwise it returns "".
+// The check costs a read, so it is skipped in non-interactive use.
 func sortKeyAdvice(ctx context.Context, env *cmdenv.Env, c *client.Client, bucket string, key client.Key) string {
 	if len(key.Sort) > 0 || env.Output != "" || !env.IsTerminal(env.Err) {
 		return ""

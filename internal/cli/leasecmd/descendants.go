@@ -18,7 +18,8 @@ const killTimeout = 5 * time.Second
 // in spared, and their descendants.
 func descendantsOf(root int, children map[int][]int, spared []int) []int {
 	found := []int{root}
-	seen := map[int]bool{root: true} // children is not a snapshot, so a reused PID can form a cycle
+	// The processes in children were not listed atomically, so a reused PID can form a cycle.
+	seen := map[int]bool{root: true}
 	for i := 0; i < len(found); i++ {
 		for _, pid := range children[found[i]] {
 			if !seen[pid] && !slices.Contains(spared, pid) {
@@ -30,15 +31,16 @@ func descendantsOf(root int, children map[int][]int, spared []int) []int {
 	return found[1:]
 }
 
-// listDescendants returns the descendants of this process, including zombies.
+// listDescendants returns the IDs of this process's descendants, including zombies. It omits the
+// processes in spared and their descendants.
 func listDescendants(spared []int) ([]int, error) {
 	children, err := listChildren()
 	return descendantsOf(os.Getpid(), children, spared), err
 }
 
-// listKillTargets returns the pid arguments for kill(2) that together reach the user's command and
-// all of its descendants, except the process IDs in spared. A negative value denotes a process
-// group.
+// listKillTargets returns the pid arguments to pass to kill(2) in order to signal the user's
+// command and all of its descendants. command is the command's process ID. The processes in spared
+// are left out. A negative target denotes a process group.
 func listKillTargets(command int, spared []int) ([]int, error) {
 	targets, err := listDescendants(spared)
 	if !sharesProcessGroup && command > 1 && syscall.Kill(-command, 0) == nil {
@@ -61,9 +63,10 @@ func signalDescendants(command int, signals ...syscall.Signal) {
 	}
 }
 
-// killDescendants kills and reaps the descendants of this process, except those in spared, and
-// returns the ones that are still alive after killTimeout. No other goroutine may reap children
-// meanwhile. A child stays listed until this function reaps it, so an empty list proves that no
+// killDescendants kills and reaps the descendants of this process, except the process IDs in
+// spared. command is the process ID of the user's command. It returns the processes that are still
+// alive after killTimeout. No other goroutine may reap children during the call. A dead child then
+// stays in the process list until this function reaps it, so an empty list proves that no
 // descendant is left, even if processes keep forking.
 func killDescendants(command int, spared []int) (survivors []int) {
 	deadline := time.Now().Add(killTimeout)

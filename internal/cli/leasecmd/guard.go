@@ -24,9 +24,10 @@ import (
 // command.
 const guardArgument = "lease-guard"
 
-// guardSetupFormat is the format of the argument that configures the guard process. It holds the
-// file descriptors of the pipes that carry messages from and to the wrapper (the lease run
-// process), and then the wrapper's process ID and process group ID.
+// guardSetupFormat is the format of the argument through which the wrapper (the lease run process)
+// configures the guard process. Its four numbers are the descriptor from which the guard reads
+// messages, the descriptor to which it writes reports, the wrapper's process ID, and the wrapper's
+// process group ID.
 const guardSetupFormat = "%d,%d,%d,%d"
 
 // Messages that the guard process sends to the wrapper (the lease run process). Each is one line: a
@@ -103,8 +104,9 @@ type guard struct {
 	fromWrapper            <-chan string
 	wrapperPID, commandPID int // process ids
 	commandEnded           bool
-	// unackedStops counts the reportStopped messages that the wrapper has not yet acknowledged. The
-	// wrapper suspends itself on each of them, so it may be suspended while this is positive.
+	// unackedStops counts the reportStopped messages that the wrapper has not yet acknowledged.
+	// Such a message makes the wrapper suspend itself, so a positive count means that the wrapper
+	// may be suspended.
 	unackedStops int
 }
 

@@ -64,14 +64,16 @@ func (j *job) sendDeadlines() {
 	if j.guardPipe == nil {
 		return
 	}
-	now := monotonicNow() // read before time.Until, so a delay can only make the deadlines earlier
+	// Read the clock before calling time.Until. A delay between the two calls can then only make
+	// the deadlines earlier, which is safe.
+	now := monotonicNow()
 	end := now + time.Until(j.leaseExpiry)
 	// The write fails only if the guard process has exited, which supervise detects.
 	_, _ = fmt.Fprintf(j.guardPipe, "%s %d %d\n", msgExtendDeadlines, end-j.ttl/3, end-j.ttl/10)
 }
 
-// run runs the command until it exits or lost is closed, which signals that the lease was lost.
-// Before it returns, it kills the command's remaining descendants.
+// run runs the user's command until it exits or the lease is lost. The channel lost is closed in
+// the latter case. Before run returns, it kills the command's remaining descendants.
 func (j *job) run(lost <-chan struct{}, command, environ []string) error {
 	// If a shell started this process with exec, the shell's children are now this process's
 	// children. They do not belong to the command and must not be killed.
@@ -160,8 +162,8 @@ func (j *job) handleReport(line string) {
 }
 
 // helperCommand returns a command that runs this binary as a helper process (see guard and
-// witness). The helper is named args[0] instead of starling, so that a signal sent to all processes
-// named starling reaches only lease run itself.
+// signalWitness). The helper is named args[0] instead of starling. A user who signals all processes
+// named starling therefore reaches lease run, but not its helpers.
 func helperCommand(args ...string) (*exec.Cmd, error) {
 	self, err := ownExecutable()
 	return &exec.Cmd{Path: self, Args: append([]string{args[0]}, args...)}, err

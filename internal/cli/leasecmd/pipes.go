@@ -23,10 +23,10 @@ func inheritablePipe(childEnd int) (child int, own *os.File, err error) {
 	return ends[childEnd], os.NewFile(uintptr(ends[1-childEnd]), "pipe"), nil
 }
 
-// closeInheritedPipes closes this process's copies of the pipes and sockets that it inherited and
-// has passed on to its child, except for stderr. The other end then sees EOF or EPIPE as soon as
-// the command closes its copy. Regular files stay open, because closing one would drop this
-// process's locks on it.
+// closeInheritedPipes closes all pipes and sockets that this process inherited, except stderr. Call
+// it after starting the child process, which has its own copies. The program at the other end then
+// sees EOF or EPIPE as soon as the user's command closes its copy. Regular files stay open, because
+// closing a file would drop this process's locks on it.
 func closeInheritedPipes() {
 	open, _ := os.ReadDir("/dev/fd") // on failure, the pipes stay open until the command ends
 	for _, entry := range open {

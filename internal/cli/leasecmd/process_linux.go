@@ -23,8 +23,8 @@ const monotonicClock = unix.CLOCK_BOOTTIME
 const sharesProcessGroup = true
 
 // commandAttr returns the process attributes of the user's command. The command joins wrapperGroup,
-// the process group of lease run. Pdeathsig makes the kernel kill the command when its parent, the
-// guard process, dies, even if lease run has died too.
+// the process group of lease run. The command's parent is the guard process. If the guard dies,
+// Pdeathsig makes the kernel kill the command, even if lease run has died too.
 func commandAttr(wrapperGroup int) *syscall.SysProcAttr {
 	return &syscall.SysProcAttr{Setpgid: true, Pgid: wrapperGroup, Pdeathsig: syscall.SIGKILL}
 }

@@ -19,14 +19,15 @@ import (
 
 // starling lease run supervises its command with three processes (see docs/develop/leases.md):
 //
-//   - The wrapper (job.go) renews the lease and represents the command to its caller.
+//   - The wrapper (job.go) is the lease run process itself. It renews the lease, forwards signals
+//     to the command, and exits with the command's status.
 //   - The guard (guard.go) is the command's parent. It kills the command and its descendants
 //     if the lease is not renewed in time, even if the wrapper was stopped or killed. If the guard
 //     dies, the wrapper kills them.
-//   - The witness (witness.go) reports to the wrapper which signals the command has already received.
+//   - The witness (witness.go) tells the wrapper which signals the command has already received.
 
-// MaybeRunHelper runs this process as one of the helper processes of lease run (see guard and
-// witness) if args request it, and reports whether it did.
+// MaybeRunHelper checks whether lease run started this process as a helper (see guard and
+// signalWitness). If so, it runs the helper to completion and returns true.
 func MaybeRunHelper(args []string) bool {
 	switch {
 	case len(args) > 1 && args[0] == guardArgument:
@@ -113,10 +114,10 @@ func runWithLease(
 	return propagateExitStatus(j.status, j.terminal != nil)
 }
 
-// propagateExitStatus returns an error that makes lease run exit with the command's exit code, or
-// with 128 plus the signal number if a signal killed the command. If SIGINT killed the command on a
-// terminal, propagateExitStatus instead kills this process with SIGINT, because a shell aborts a
-// script on Ctrl+C only if its child died of that signal.
+// propagateExitStatus returns an error that makes lease run exit with the command's exit code. If a
+// signal killed the command, the code is 128 plus the signal number. SIGINT on a terminal is an
+// exception: a shell aborts a script on Ctrl+C only if its child died of SIGINT, so this process
+// then kills itself with that signal.
 func propagateExitStatus(status syscall.WaitStatus, onTerminal bool) error {
 	switch {
 	case status.Signaled():

@@ -13,9 +13,9 @@ import (
 )
 
 // This file implements shell job control for the wrapper (the lease run process). While the user's
-// command is in the wrapper's process group, the terminal treats both alike. The wrapper only has
-// to stop when the command stops, and to make the command the terminal's foreground process group
-// if it has moved to a group of its own.
+// command is in the wrapper's process group, the terminal treats both processes alike. That leaves
+// two duties for the wrapper. When the command stops, the wrapper must stop too. When the command
+// moves to a new process group, the wrapper must make that group the terminal's foreground group.
 
 // processGroup returns the process group ID of pid, or -1 if the process does not exist. A pid of 0
 // means the calling process.
@@ -36,17 +36,19 @@ func (j *job) foregroundGroup() int {
 	if err != nil {
 		return 0
 	}
-	return int(int32(int64(group) | int64(group)>>32)) // the kernel writes 32 bits; on big-endian, the upper half
+	// The kernel writes a 32-bit value into a Go int. On a 64-bit big-endian machine, the value
+	// lands in the upper half, so combine both halves.
+	return int(int32(int64(group) | int64(group)>>32))
 }
 
 func (j *job) setForeground(group int) bool {
 	return unix.IoctlSetPointerInt(int(j.terminal.Fd()), unix.TIOCSPGRP, group) == nil
 }
 
-// moveCommandToForeground makes the command's own process group the terminal's foreground group, if
-// the command would be in the foreground had it been run directly. That is the case if this process
-// is the leader of the foreground group. Without lease run, the command would be that leader, so a
-// setpgid call to create its own group would have left it in the foreground.
+// moveCommandToForeground gives the terminal to the user's command if the command leads a separate
+// process group and this process is in the foreground. On Linux, this process must also be the
+// leader of its group. This imitates running the command directly: the command would then be that
+// leader, so calling setpgid to create a group would leave it in the foreground.
 func (j *job) moveCommandToForeground() {
 	own := processGroup(0)
 	if j.commandPID == 0 || j.commandEnded || sharesProcessGroup && own != os.Getpid() {
@@ -57,8 +59,9 @@ func (j *job) moveCommandToForeground() {
 	}
 }
 
-// reclaimTerminal makes this process's group the terminal's foreground group again after the
-// command has ended, if the foreground group is the command's or no longer exists.
+// reclaimTerminal takes the terminal back after the user's command has ended. If the terminal's
+// foreground process group belongs to the command or no longer exists, this process's group
+// replaces it.
 func (j *job) reclaimTerminal() {
 	group := j.foregroundGroup()
 	if group > 1 && (group == j.commandPID || errors.Is(syscall.Kill(-group, 0), syscall.ESRCH)) {
@@ -80,9 +83,10 @@ func (j *job) suspendWithCommand(sig syscall.Signal) {
 	session, _ := unix.Getsid(0) // cannot fail for the calling process
 	switch {
 	case sig == syscall.SIGTSTP && own == session:
-		// No shell controls this process group, so nothing would resume it after Ctrl+Z. The kernel
-		// normally ignores Ctrl+Z in such an orphaned group. This group does not count as orphaned,
-		// because the command's parent (the guard) is in another group, so resume the command here.
+		// Our process group leads the session, so there is no shell to resume it after Ctrl+Z. The
+		// kernel normally treats such a group as orphaned and ignores Ctrl+Z. It does not do so
+		// here, because the command's parent (the guard) is in another group. Resume the command to
+		// get the same effect.
 		_ = syscall.Kill(-group, syscall.SIGCONT)
 		return
 	case os.Getpid() == 1: // the init process of a container cannot stop

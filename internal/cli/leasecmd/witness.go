@@ -12,7 +12,7 @@ import (
 )
 
 // witnessArgument is the command-line argument that makes this binary run as a witness process (see
-// witness).
+// signalWitness).
 const witnessArgument = "lease-witness"
 
 const (
@@ -30,11 +30,11 @@ const (
 	witnessReportTTL = time.Second
 )
 
-// signalWitness is a handle to an idle helper process in the process group of the wrapper (the
-// lease run process). Any signal that the witness receives was sent to the whole group, as by
-// Ctrl+C, so it has also reached the user's command and need not be forwarded. Go does not expose
-// the sender of a signal, so the wrapper has no other way to detect this. A nil *witness is valid
-// and reports no signals.
+// signalWitness is a handle to the witness, an idle helper process in the process group of lease
+// run. A signal that is sent to the whole group, as by Ctrl+C, already reaches the user's command,
+// so lease run must not forward it. Go does not expose the sender of a signal, so lease run asks
+// the witness: if the witness received the signal too, it was sent to the group. A nil
+// *signalWitness is valid and reports no signals.
 type signalWitness struct {
 	cmd     *exec.Cmd // nil once closed
 	reports *os.File  // pipe from the witness: the number of each signal it receives, as one byte
@@ -49,7 +49,8 @@ func runWitness() {
 	signals := make(chan os.Signal, 2*len(forwardedSignals))
 	signal.Notify(signals, append([]os.Signal{witnessBarrierSignal}, forwardedSignals...)...)
 	wrapperGone := readLines(os.Stdin)
-	for sig := os.Signal(witnessBarrierSignal); ; { // the first marker signals that the witness is ready
+	// Report witnessBarrierSignal first, to tell lease run that the witness is ready.
+	for sig := os.Signal(witnessBarrierSignal); ; {
 		_, _ = os.Stdout.Write([]byte{byte(sig.(syscall.Signal))}) // fails only if lease run has exited
 		select {
 		case sig = <-signals:
@@ -90,8 +91,8 @@ func startWitness() *signalWitness {
 	return w
 }
 
-// wasSentToGroup reports whether the witness process also got sig, which this process has just
-// received. If so, sig was sent to the whole process group.
+// wasSentToGroup reports whether sig was sent to the whole process group. Call it right after this
+// process receives sig. It checks whether the witness process received the signal too.
 func (w *signalWitness) wasSentToGroup(sig syscall.Signal) bool {
 	if w == nil || w.cmd == nil {
 		return false

@@ -10,6 +10,7 @@ import (
 type ConflictReport struct {
 	Buckets []client.BucketConflicts
 	Samples []ConflictSample
+	// Missing names the nodes that returned no data.
 	Missing []string
 }
 
@@ -17,7 +18,9 @@ type ConflictReport struct {
 type ConflictSample struct {
 	PartitionKey, PartitionKeyBase64, SortKey, SortKeyBase64 *string
 
-	Truncated                   bool
+	Truncated bool
+	// Detected is when the conflict was found. Discarded and Winner are the times of the losing and
+	// the winning write.
 	Detected, Discarded, Winner time.Time
 }
 

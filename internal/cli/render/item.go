@@ -9,8 +9,8 @@ import (
 )
 
 // TextOrBase64 prepares arbitrary bytes for JSON, whose strings must be valid UTF-8. If b is valid
-// UTF-8, it returns b as plain. If not, it returns the base64 encoding of b as encoded. Exactly one
-// of the results is non-nil.
+// UTF-8, the first result is b as a string. Otherwise the second result is b in base64. The other
+// result is nil.
 func TextOrBase64(b []byte) (plain, encoded *string) {
 	if utf8.Valid(b) {
 		s := string(b)
@@ -34,10 +34,11 @@ type Version struct {
 	Expires   string `json:"expires,omitempty"`
 }
 
-// Item is the JSON form of an item in the output of get, query, scan and export. Partition and Sort
-// hold keys that are valid UTF-8; Partition64 and Sort64 hold all other keys, in base64. Only get
-// sets Found, Answered and Fallbacks. Answered counts the replicas that responded to the read, and
-// Fallbacks counts those of them that stood in for an unreachable owner (sloppy quorum).
+// Item is the JSON form of an item in the output of commands such as get, query, scan and export.
+// Partition and Sort hold keys that are valid UTF-8; Partition64 and Sort64 hold all other keys, in
+// base64. Only "get" and "txn get" set Found, and only "get" sets Answered and Fallbacks. Answered
+// counts the replicas that responded to the read. Fallbacks is how many of these were fallbacks for
+// an unreachable owner.
 type Item struct {
 	Bucket      string    `json:"bucket"`
 	Partition   *string   `json:"partition_key,omitempty"`

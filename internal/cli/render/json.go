@@ -130,9 +130,9 @@ var hexFields = []string{"id", "token", "actor", "hlc"}
 // durations become milliseconds. Any other value is returned unchanged, so its json tags apply.
 func JSONValue(v any) any { return jsonFieldValue("", reflect.ValueOf(v)) }
 
-// jsonFieldValue implements JSONValue for the value of the JSON field with the given name, which is
-// "" for a value that is not a field. The name affects the encoding: a duration is in microseconds
-// if the name ends in _us, and a uint64 is in hex if the name is in hexFields.
+// jsonFieldValue implements JSONValue. name is the name of the JSON field that holds v, or "" if v
+// is not a field. The name affects the encoding: a duration is in microseconds if the name ends in
+// _us, and a uint64 is in hex if the name is in hexFields.
 func jsonFieldValue(name string, v reflect.Value) any {
 	switch x := v.Interface().(type) {
 	case time.Time:
@@ -196,8 +196,8 @@ type objectMember struct {
 // With appends a field and returns the extended object, as append does.
 func (o Object) With(name string, value any) Object { return append(o, objectMember{name, value}) }
 
-// newObject builds the JSON object for the struct v from form, its entry in jsonFieldsByType. It
-// panics if form names a field that v does not have.
+// newObject builds the JSON object for the struct v. form is the list of fields to output, in the
+// syntax of jsonFieldsByType. newObject panics if form names a field that v does not have.
 func newObject(form string, v reflect.Value) (out Object) {
 	for word := range strings.FieldsSeq(form) {
 		names, other, optional := strings.Cut(word, "?")
@@ -211,9 +211,9 @@ func newObject(form string, v reflect.Value) (out Object) {
 	return out
 }
 
-// fieldMatcher returns a predicate for reflect.Value.FieldByNameFunc that matches the Go field for
-// a field name in jsonFieldsByType. The comparison ignores case, underscores and a unit suffix (_ms
-// or _us), so oldest_hint_ms matches OldestHint.
+// fieldMatcher returns a predicate for reflect.Value.FieldByNameFunc. The predicate finds the Go
+// field that corresponds to name, a JSON field name. It ignores case, underscores and a unit suffix
+// (_ms or _us), so oldest_hint_ms matches OldestHint.
 func fieldMatcher(name string) (match func(field string) bool) {
 	name = strings.TrimSuffix(strings.TrimSuffix(name, "_ms"), "_us")
 	name = strings.ReplaceAll(name, "_", "")

@@ -19,9 +19,8 @@ func ConflictName(c client.Conflict) string {
 	return c.String()
 }
 
-// FormatTimeSeconds formats t as RFC 3339 in UTC with a precision of one second, which is a format
-// that the
-// --at flag of starling restore accepts.
+// FormatTimeSeconds formats t as RFC 3339 in UTC with a precision of one second. The result is a
+// valid value for the --at flag of starling restore.
 func FormatTimeSeconds(t time.Time) string { return t.UTC().Format(time.RFC3339) }
 
 // FormatExpiry formats an expiration time for tables and JSON. It returns "" for the zero time.
@@ -32,13 +31,14 @@ func FormatExpiry(at time.Time) string {
 	return humanize.Time(at)
 }
 
-// versionText formats a version's identifier as HLC@ACTOR, the syntax of the --if-version flag.
+// versionText formats a version's identifier for the --if-version flag, as HLC@ACTOR: the version's
+// timestamp and the ID of its writer.
 func versionText(d client.Dot) string {
 	return humanize.Hex(uint64(d.HLC)) + "@" + humanize.Hex(uint64(d.Actor))
 }
 
-// DescribeCurrentValue returns a sentence that describes the version that a failed conditional
-// write found. A nil v.Value means that the node omitted the value because of its size.
+// DescribeCurrentValue returns a sentence to print after a conditional write has failed. v is the
+// item's current version. A nil v.Value means that the node omitted the value because of its size.
 func DescribeCurrentValue(v *client.Version) string {
 	if v.Value == nil {
 		return fmt.Sprintf("The current value is larger than 64 KiB (version %s).", versionText(v.Dot))

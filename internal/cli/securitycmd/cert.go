@@ -205,9 +205,9 @@ certificate, its private key and the CA certificate.`,
 	return cmd
 }
 
-// showCertInstructions explains how to use a new certificate directory. settings holds the flags
-// that the user must pass, and is printed to stdout. The explanatory texts before and after are
-// printed around it, to stderr.
+// showCertInstructions explains how to use a new certificate directory. It prints three texts in
+// order: before (to stderr), settings (to stdout) and after (to stderr). settings holds the flags
+// that the user must pass.
 func showCertInstructions(env *cmdenv.Env, dir, before, settings, after string) error {
 	if env.Output == cmdenv.JSON {
 		return env.WriteJSON(map[string]string{"dir": dir, "settings": settings})
@@ -258,8 +258,8 @@ func writeCerts(dir string, pairs map[string]identity.KeyPair) error {
 var errCertExists = cmdenv.WithExitCode(
 	errors.New("file already exists, so nothing was written; choose another directory"), cmdenv.ExitPrecondition)
 
-// expiryWarningPeriod is how long before a certificate expires "starling cert show" starts to
-// report it as a problem.
+// expiryWarningPeriod is the minimum remaining validity of a certificate. "starling cert show"
+// reports a problem if a certificate expires sooner.
 const expiryWarningPeriod = 14 * day
 
 func certShowCommand(env *cmdenv.Env) *cobra.Command {

@@ -42,8 +42,8 @@ func (f *scopeFlags) register(cmd *cobra.Command) {
 	cmd.Flags().StringVar(&f.prefix, "prefix", "", "limit the permission to partition keys with this prefix")
 }
 
-// parseGrants converts the permissions and roles (prefixed with '@') in names into grants for the
-// user or role named to.
+// parseGrants returns one grant for each entry of names. An entry is a permission, or a role if it
+// starts with '@'. The parameter "to" names the user or role that receives the grants.
 func (f *scopeFlags) parseGrants(to string, names []string) (out []client.Grant, err error) {
 	for _, name := range names {
 		g := client.Grant{To: to}

@@ -14,18 +14,20 @@ import (
 const (
 	// crashFile is the file in the data directory that receives a copy of the runtime's crash report.
 	crashFile = "crash.txt"
-	// previousCrashFile holds the complete report of the latest crash after the next start.
+	// previousCrashFile is the name to which the next start renames crashFile after a crash, so
+	// that the complete report is preserved.
 	previousCrashFile = "crash.previous.txt"
-	// maxLoggedCrashBytes limits the part of a crash report that the next start logs.
+	// maxLoggedCrashBytes limits how much of a crash report is logged when the node restarts.
 	maxLoggedCrashBytes = 8 << 10
 )
 
 // abortOnCrash makes a panic, a fatal error or a fatal signal end the process with SIGABRT. By
-// default the runtime exits with 2, which is also the exit code for an invalid setting, after which
-// systemd does not restart the node.
+// default, the Go runtime exits with code 2. Starling uses that code for invalid settings, so
+// systemd would not restart the node.
 //
-// A core dump would contain items and private keys, so abortOnCrash disables core dumps unless
-// gotraceback, the value of GOTRACEBACK, requests them. The process aborts even if that fails.
+// A core dump would contain items and private keys, so abortOnCrash also disables core dumps,
+// unless gotraceback (the value of GOTRACEBACK) is "crash". An error means only that core dumps
+// could not be disabled.
 func abortOnCrash(gotraceback string) error {
 	debug.SetTraceback("crash")
 	if gotraceback == "crash" {
@@ -34,11 +36,12 @@ func abortOnCrash(gotraceback string) error {
 	return disableCoreDumps()
 }
 
-// recordCrashes logs the failing stack of the previous process if it crashed, and arranges for this
-// process to record its own crash. The caller must hold the lock on the data directory.
+// recordCrashes makes the Go runtime copy any crash report to crashFile in dir, the data directory.
+// If the previous run left a report there, recordCrashes first logs the stack of the goroutine that
+// crashed. The caller must hold the lock on the data directory.
 //
-// When the runtime aborts, it prints every goroutine after the failing one. On a busy node that is
-// thousands of lines, which can push the failing stack out of a rotated log.
+// The copy is needed because the runtime prints the crashing goroutine first, and then all others.
+// On a busy node that is thousands of lines, so log rotation can discard the important stack.
 func recordCrashes(dir string, log *slog.Logger) error {
 	path := filepath.Join(dir, crashFile)
 	report, err := readCrashReport(path)

@@ -9,10 +9,11 @@ import (
 	"github.com/starling-db/starling/node/config"
 )
 
-// applyMemoryLimit fits the Go runtime into the process's memory limit, if it has one, and logs the
-// budget that the node derives from that limit. It keeps a soft limit that GOMEMLIMIT has set, and
-// lowers the budget to fit it. nodeLimit is the value for node.Options.MemoryLimit. The caller must
-// call restore when the node has stopped.
+// applyMemoryLimit derives the node's memory budget and the Go runtime's soft memory limit from
+// limit, the process's memory limit, and logs them. It does nothing if the process has no limit. If
+// GOMEMLIMIT is set, the soft limit stays as it is, and the budget shrinks to fit if necessary.
+// nodeLimit is the value for node.Options.MemoryLimit. When the node has stopped, the caller must
+// call restore to reinstate the previous soft limit.
 func applyMemoryLimit(
 	c config.Config, limit sysmem.Limit, hasGOMEMLIMIT bool, log *slog.Logger,
 ) (nodeLimit config.Bytes, restore func()) {
@@ -23,7 +24,8 @@ func applyMemoryLimit(
 	previous := debug.SetMemoryLimit(-1) // a negative argument only reads
 	goLimit := "off"
 	if !hasGOMEMLIMIT {
-		// A soft limit that full caches reach would make the garbage collector run continuously.
+		// Keep the soft limit at least 25% above the heap size with full caches. If the caches
+		// alone could reach the limit, the garbage collector would run continuously.
 		debug.SetMemoryLimit(int64(max(budget.GoLimit, c.HeapTarget()+c.HeapTarget()/4)))
 	} else if soft := config.Bytes(previous); soft < budget.GoLimit {
 		budget, limit.Source = c.MemoryBudget(max(soft+soft/4, 1)), "GOMEMLIMIT" // GoLimit is 4/5 of Limit

@@ -36,7 +36,8 @@ func startWhenResolvable(ctx context.Context, o node.Options) (*node.Node, error
 		if err := awaitNames(ctx, net.DefaultResolver, names, deadline, o.Logger); err != nil {
 			return nil, err
 		}
-		// Start repeats the lookups and may reach a DNS server that does not have a record yet.
+		// node.Start resolves the names again, and may ask a different DNS server that does not
+		// have the record yet. Retry if it fails for that reason.
 		n, err := node.Start(ctx, o)
 		lookup, failed := errors.AsType[*net.DNSError](err)
 		if !failed || !slices.ContainsFunc(names, func(n config.HostName) bool { return n.Host == lookup.Name }) ||

@@ -11,6 +11,7 @@ import (
 // systemdNotifier reports the node's state to systemd as described in sd_notify(3). If
 // NOTIFY_SOCKET is not set, notifications are no-ops and tick never fires.
 type systemdNotifier struct {
+	// tick fires once per second, to prompt the caller to report the current state.
 	tick      <-chan time.Time
 	conn      net.Conn
 	lastState string
