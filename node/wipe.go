@@ -41,9 +41,10 @@ func (n *Node) pendingHandoffReason() string {
 	return n.topology.DescribePendingHandoff(snap.Epoch, snap.DistinctQuorums())
 }
 
-// Renew wipes the data of a node that stopped with ErrDeparted, provided that wipe-and-rejoin is
-// enabled and the node had left the cluster before it was started. If Renew returns true, a new
-// node can start in the directory. An error explains what prevented the wipe.
+// Renew wipes the data of a node that stopped with ErrDeparted, so that it can rejoin as a new
+// node. Wipe-and-rejoin must be enabled, and the node must already have been a former member when
+// this process started. If Renew returns true, a new node can start in the directory. An error
+// explains what prevented the wipe.
 func (n *Node) Renew() (renewed bool, err error) {
 	if !n.wipeState.eligible || !errors.Is(n.Err(), ErrDeparted) ||
 		!leftPermanently(n.metadataManager.Snapshot(), n.id) {

@@ -51,8 +51,8 @@ func (n *Node) openRollbackDetector(startClockBound causal.HLC) (err error) {
 
 // rollbackListener notifies the Paxos and backup components that this node's disk was rolled back
 // to an older state. It looks them up in the Node on each call, because both are created after the
-// rollback detector. They exist by then, because rollbacks are handled only after the node has
-// started running.
+// rollback detector. Both exist by the first call, because rollbacks are handled only after the
+// node has started running.
 type rollbackListener struct{ n *Node }
 
 func (l rollbackListener) OnRollback() error {

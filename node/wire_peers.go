@@ -17,7 +17,7 @@ func (n *Node) openPeers(undo *cleanupStack) {
 	})
 }
 
-// openReplicas creates the local replica and the client of the remote ones.
+// openReplicas creates the local replica and the client for the replicas on other nodes.
 func (n *Node) openReplicas() {
 	n.replicas = replica.New(replica.Options{
 		Cluster: n.view, Store: n.store, Clock: n.clock, ClockGuard: n.clockGuard, Gate: n.admission, Peers: n.peers,

@@ -35,8 +35,8 @@ func (n *Node) openStorage(undo *cleanupStack) error {
 	return nil
 }
 
-// itemCacheBytes converts the cache size setting, in which 0 disables the cache, to the storage
-// option, in which 0 selects the default.
+// itemCacheBytes converts the cache size setting to the storage option. A setting of 0 disables the
+// cache. Package storage treats 0 as "use the default", so 0 becomes -1.
 func itemCacheBytes(b config.Bytes) int64 {
 	if b == 0 {
 		return -1

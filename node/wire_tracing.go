@@ -30,7 +30,7 @@ func (n *Node) closeTracing() error {
 	return n.traceExporter.Close()
 }
 
-// reportOptions returns the receivers of slow and traced requests.
+// reportOptions returns where the admission gate reports slow requests and traced requests.
 func (n *Node) reportOptions() admission.ReportOptions {
 	t := admission.ReportOptions{SlowThreshold: n.cfg.SlowRequest, SlowLog: n.slowLog}
 	if n.traceExporter != nil {

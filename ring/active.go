@@ -8,7 +8,8 @@ func (e *Epoch) Guardians(p, group int) []NodeID {
 	return e.basePlacement(group).coordinators(e.basePartition(p))
 }
 
-// NextGuardians is like [Epoch.Guardians] for Next. In a stable epoch, it equals Guardians.
+// NextGuardians is like [Epoch.Guardians], but for Next, the target layout of a rebalance. If no
+// rebalance is in progress, it equals Guardians.
 func (e *Epoch) NextGuardians(p, group int) []NodeID { return e.nextPlacement(group).coordinators(p) }
 
 // IsOwner reports whether id owns partition p for the given replication group in Base or Next.
@@ -30,10 +31,10 @@ func (e *Epoch) Shares(p, group int, a, b NodeID) bool {
 	return both(e.Owners(p, group)) || e.Joint() && both(e.NextOwners(p, group))
 }
 
-// ActiveOwners returns the union of partition p's owners in Base and Next. Nodes that are owners in
-// both come first, followed by those only in Base, which also have the data, and then those only in
-// Next, which may not have streamed it yet. In a stable epoch, it equals [Epoch.Owners]. The caller
-// must not modify the slice.
+// ActiveOwners returns the union of partition p's owners in Base and Next. Owners in both layouts
+// come first. Owners only in Base come second, because they also have the data. Owners only in Next
+// come last, because they may not have streamed the data yet. In a stable epoch, it equals
+// [Epoch.Owners]. The caller must not modify the slice.
 func (e *Epoch) ActiveOwners(p, group int) []NodeID {
 	base := e.Owners(p, group)
 	if !e.Joint() {
@@ -57,8 +58,8 @@ func (e *Epoch) ActiveOwners(p, group int) []NodeID {
 }
 
 // Preference returns every member of Base and Next once: first the [Epoch.ActiveOwners], then the
-// rest of the preference list in Base, then the rest of that in Next. The caller owns the slice.
-// Preference walks the whole ring, so use [Epoch.Guardians] on the request path.
+// rest of the preference list in Base, then the rest of the preference list in Next. The caller
+// owns the slice. Preference walks the whole ring, so use [Epoch.Guardians] on the request path.
 func (e *Epoch) Preference(p, group int) []NodeID {
 	if !e.Joint() {
 		return e.basePlacement(group).preference(p)

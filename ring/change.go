@@ -38,8 +38,9 @@ func (k ChangeKind) String() string {
 // Change is one topology change requested by an operator. Fields that do not apply to its Kind are
 // ignored.
 type Change struct {
-	Kind       ChangeKind
-	Node       NodeID
+	Kind ChangeKind
+	Node NodeID
+	// With is the replacement for Node in a ReplaceNode change.
 	With       NodeID
 	Zone       string
 	Weight     uint32
@@ -59,8 +60,8 @@ func (c Change) String() string {
 var ErrInvalidChange = errors.New("cannot change the ring")
 
 // PlanChanges returns the layout, with the given version, that results from applying changes to l.
-// The order of the changes does not matter. Like [Plan], it minimizes data movement. The owner
-// lists are as long as the number of members allows.
+// The order of the changes does not matter. Like [Plan], it minimizes data movement. Each owner
+// list has min(MaxReplicas, number of members) entries.
 //
 // The error wraps [ErrInvalidChange] if a change conflicts with the layout or another change, or if
 // the changes have no effect. Other errors wrap [ErrInvalidPlanInput].

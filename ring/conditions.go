@@ -18,10 +18,10 @@ type Quorums struct {
 type Facts struct {
 	// Epoch returns the latest epoch that a node is known to have reached, or 0 if unknown.
 	Epoch func(NodeID) uint64
-	// Complete reports whether a node has streamed all of partition p, in replication group n, as a
-	// member of the owner set introduced in epoch origin. It is not called for origin 0, because
-	// the cluster's initial owners have all data by definition. Data streamed before a partition
-	// was split counts for all of its parts.
+	// Complete reports whether a node has finished streaming partition p for replication group n.
+	// origin is the epoch that introduced the owner set for which the node streamed; see
+	// [Epoch.Origin]. It is not called for origin 0, because the cluster's initial owners have all
+	// data by definition. Data streamed before a partition was split counts for all of its parts.
 	Complete func(node NodeID, p, n int, origin uint64) bool
 }
 
@@ -34,9 +34,9 @@ type Rule uint8
 
 // Conditions for committing a rebalance.
 const (
-	// OldFenced requires that the owners in Base that have not yet learned of the rebalance
-	// (reached its joint epoch) are too few to form a quorum. No read or write can then succeed on
-	// the old quorums alone.
+	// OldFenced requires that enough old owners (the owners in Base) have reached the epoch that
+	// began the rebalance. The remaining old owners must be too few to form a quorum. No read or
+	// write can then succeed on the old quorums alone.
 	OldFenced Rule = iota
 	// NewComplete requires that a write quorum of the owners in Next has all acknowledged writes.
 	NewComplete
@@ -63,7 +63,8 @@ type Block struct {
 	Rule Rule
 	// Have is the number of owners known to satisfy the rule, and Need is the number required.
 	Have, Need int
-	// Missing lists the remaining owners in order. Any Need-Have of them are sufficient.
+	// Missing lists, in order, the owners that are not known to satisfy the rule. The condition is
+	// met once any (Need - Have) of them do.
 	Missing []NodeID
 }
 
@@ -159,9 +160,9 @@ type Pull struct {
 // moving partition must stream it, including those that already own it. Pull does not check whether
 // the node has already finished.
 //
-// Sources that were read in one epoch count toward Need in a later epoch only if the partition's
-// owners have not changed in between (see [Epoch.Changed]), because a mix of old and new owners is
-// not a quorum of either set.
+// Streaming can span several epochs. If the partition's owners change in the meantime (see
+// [Epoch.Changed]), the sources read so far no longer count toward Need, because a mix of old and
+// new owners is not a quorum of either set.
 func (e *Epoch) Pull(node NodeID, p int, q Quorums) (Pull, bool) {
 	sources := e.Owners(p, q.N)
 	pull := Pull{Sources: sources, Need: e.SourcesNeeded(p, q)}

@@ -67,7 +67,8 @@ func (e *Epoch) Owners(p, group int) []NodeID {
 	return e.basePlacement(group).owners(e.basePartition(p))
 }
 
-// NextOwners is like [Epoch.Owners] for Next. In a stable epoch, it equals Owners.
+// NextOwners is like [Epoch.Owners], but for Next, the target layout of a rebalance. If no
+// rebalance is in progress, it equals Owners.
 func (e *Epoch) NextOwners(p, group int) []NodeID { return e.nextPlacement(group).owners(p) }
 
 // Moves reports whether partition p is being rebalanced for the given replication group. If so,
@@ -85,8 +86,8 @@ func (e *Epoch) Changed(p, group int) uint64 {
 	return t.lastChanged.cell(cell)
 }
 
-// Origin returns the epoch that introduced the owner set of partition p in Base. Later epochs
-// inherit the origin while the owners stay the same, and never reuse it after they change. An owner
+// Origin returns the epoch that introduced the owner set of partition p in Base. The origin stays
+// the same for as long as the owners do, and a new owner set always gets a new origin. An owner
 // that has streamed the partition records the origin to identify the owner set for which its data
 // is complete.
 func (e *Epoch) Origin(p, group int) uint64 {
@@ -133,10 +134,10 @@ func (v Verdict) String() string {
 	return "unknown"
 }
 
-// Fence performs a replica's epoch check on a request that was planned in requestEpoch. The
-// partition p is in the numbering of e, which the replica derives from the item's token. group is
-// the replication group with which the request was planned; use [Epoch.FenceBucket] to also check
-// that it is still the bucket's group.
+// Fence performs a replica's epoch check on a request that was planned in requestEpoch. The replica
+// must derive the partition p from the item's token with e.PartitionOf, because the request's epoch
+// may number partitions differently. group is the replication group with which the request was
+// planned; use [Epoch.FenceBucket] to also check that it is still the bucket's group.
 func (e *Epoch) Fence(requestEpoch uint64, p, group int) Verdict {
 	switch {
 	case requestEpoch > e.Number:

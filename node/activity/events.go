@@ -28,8 +28,9 @@ func (r *Recorder) Events(node string) []*pb.NodeEvent {
 	return events
 }
 
-// RecordPeerState records that a peer died, left or came back. It ignores suspicion, which is
-// frequent under load, and the discovery of live peers at startup. Calls must not be concurrent.
+// RecordPeerState records that a peer died, left or came back. It ignores the Suspect state, which
+// is frequent under load. It also ignores the discovery of live peers at startup. Calls must not be
+// concurrent.
 func (r *Recorder) RecordPeerState(peer string, state membership.State) {
 	switch state {
 	case membership.Dead:

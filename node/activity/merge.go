@@ -10,8 +10,8 @@ import (
 	pb "github.com/starling-db/starling/proto/starling/v1"
 )
 
-// maxUnobservedMs is how much of an interval a node may miss, because of scheduling delays, before
-// the interval counts as partial.
+// maxUnobservedMs is the tolerance for scheduling delays. If a node's samples leave more than this
+// much of an interval uncovered, the interval is marked as partial.
 const maxUnobservedMs = 1000
 
 // Merger combines the replies of several nodes. It sums their latency histograms before it computes
@@ -51,8 +51,9 @@ func (m *Merger) Add(reply *pb.ReadActivityReply) {
 		sum := m.intervals[t.GetIndex()]
 		lengthMs := sum.GetEndMs() - m.window.startMs - int64(t.GetIndex())*m.window.stepMs
 		sum.Partial = sum.Partial || lengthMs-t.GetObservedMs() > maxUnobservedMs
-		// Rates are not extrapolated to the time that the node missed, when other nodes may have
-		// served its clients. After a stall, a sample is longer than its interval.
+		// If the node observed only part of the interval, divide by the whole interval anyway.
+		// Other nodes may have served its clients for the rest, so extrapolating would count them
+		// twice. After a stall, the observed time exceeds the interval and is the divisor.
 		seconds := float64(max(t.GetObservedMs(), lengthMs)) / 1e3
 		sum.RequestRate += float64(latency.Count()+t.GetEarlyRejections()) / seconds
 		sum.FailureRate += float64(t.GetFailures()+t.GetEarlyRejections()) / seconds

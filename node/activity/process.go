@@ -14,7 +14,8 @@ type processUsage struct {
 	residentBytes uint64 // 0 if unknown
 }
 
-// numRunning counts the running recorders in this process. It exceeds one under starling dev.
+// numRunning counts the running recorders in this process. It exceeds one under "starling dev",
+// which runs several nodes in one process.
 var numRunning atomic.Int64
 
 // nodeShare divides the usage of the process equally among its nodes, so that the sum over a

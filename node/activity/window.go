@@ -15,16 +15,17 @@ const (
 	settleTime = 2 * time.Second
 )
 
-// steps lists the interval lengths. The last one divides maxRange into at most maxIntervals.
+// steps lists the interval lengths that a Window can use. The longest must be long enough to cover
+// maxRange with at most maxIntervals intervals.
 var steps = []time.Duration{sampleInterval, time.Minute, 5 * time.Minute, 20 * time.Minute}
 
 // Window is a period divided into at most maxIntervals intervals of equal length. Each interval
 // excludes its start and includes its end. The end of the window may cut the last interval short.
 type Window struct{ startMs, endMs, stepMs int64 }
 
-// NewWindow returns a window of about lengthMs that ends with the latest sample that all nodes have
-// taken at now. Intervals start at multiples of their length, so that they stay the same from one
-// call to the next.
+// NewWindow returns a window of about lengthMs milliseconds. The window ends at least settleTime
+// before now, so that all nodes have recorded its last sample. Intervals start at multiples of
+// their length, so that they stay the same from one call to the next.
 func NewWindow(now time.Time, lengthMs int64) (Window, error) {
 	if lengthMs < 0 || lengthMs > maxRange.Milliseconds() {
 		return Window{}, fmt.Errorf("the range is %d ms, but must be between 0 and 24 hours", lengthMs)

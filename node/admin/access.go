@@ -34,15 +34,15 @@ func (s *securityHandler) ChangeRights(
 	ctx context.Context, req *pb.ChangeRightsRequest,
 ) (*pb.ChangeRightsResponse, error) {
 	// Authorize the caller even if permissions are not enforced, because the grants take effect
-	// once they are.
+	// when enforcement is turned on.
 	if _, err := s.access.PasswordAuthenticator(); err == nil {
 		if _, _, err := s.authorizeCredentialChange(ctx, pb.Cluster_ChangeRights_FullMethodName, req); err != nil {
 			return nil, err
 		}
 	}
 	// A revocation for an unknown user or role is recorded even though the call returns an error:
-	// the name may have tokens, or may have been granted permissions on the other side of a network
-	// partition.
+	// tokens may have been issued for the name, or the name may have been granted permissions on
+	// the other side of a network partition.
 	unknown := slices.IndexFunc(req.GetGrants(), func(g *pb.Grant) bool {
 		return req.GetRevoke() && !s.access.Manager().HasPrincipal(g.GetTo())
 	})

@@ -35,8 +35,8 @@ type activityHandler struct {
 
 // GetActivity merges the activity of all members that respond, or reports that of one node.
 //
-// A node reports only the events that concern itself. Events about the liveness of peers come from
-// this node alone, because every member records its own copy of them.
+// Each peer contributes only the events about itself. Liveness events, such as "marked dead", come
+// from this node alone. Every member records those, so merging them would produce duplicates.
 func (s *activityHandler) GetActivity(
 	ctx context.Context, req *pb.GetActivityRequest,
 ) (*pb.GetActivityResponse, error) {
@@ -130,8 +130,9 @@ func (s *activityHandler) localLoad(w activity.Window, q *pb.ConflictQuery) *pb.
 	return &pb.ReadActivityReply{Intervals: s.recorder.Totals(w), Resources: r, Conflicts: s.localConflicts(q)}
 }
 
-// lastFullRepair returns the highest repair lag of this node's partitions, or nil if none has a low
-// watermark. It only counts the partitions without one, because their lag does not date a repair.
+// lastFullRepair returns the highest repair lag among this node's partitions that have a low
+// watermark, or nil if there are none. A partition without a low watermark has no repair to date
+// from, so it is counted in unrepaired instead.
 func (s *activityHandler) lastFullRepair() (ageMs *int64, unrepaired uint32) {
 	for _, l := range s.statusHandler.partitionLags(nil) { // highest lag first
 		p := antientropy.GroupPartition{Group: int(l.GetColumn()), Partition: int(l.GetPartition())}

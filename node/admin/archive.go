@@ -90,9 +90,9 @@ func archiveRPCError(err error) error {
 	return f
 }
 
-// recentArchiveCheck returns the result of a recent check of which time ranges can be restored from
-// the backup archive. It waits for at most half of the time that the request has left, so that the
-// client receives a reply even if the archive hangs.
+// recentArchiveCheck returns the result of a recent archive check, which determines the time ranges
+// that can be restored. It waits for at most half of the time that the request has left, so that
+// the client receives a reply even if the archive hangs.
 func (s *backupHandler) recentArchiveCheck(ctx context.Context) *pb.ArchiveCheck {
 	if deadline, ok := ctx.Deadline(); ok {
 		var cancel context.CancelFunc

@@ -44,7 +44,7 @@ func (s *bucketHandler) AlterBucket(ctx context.Context, req *pb.AlterBucketRequ
 	return &pb.AlterBucketResponse{Bucket: b.Proto()}, nil
 }
 
-// ListBuckets lists the users' buckets by name.
+// ListBuckets lists all buckets except internal ones, sorted by name.
 func (s *bucketHandler) ListBuckets(ctx context.Context, req *pb.ListBucketsRequest) (*pb.ListBucketsResponse, error) {
 	snap := s.state.Snapshot()
 	if !snap.Bootstrapped() {

@@ -190,8 +190,9 @@ func (s *topologyHandler) describeBlockers(ctx context.Context, snap *metadata.S
 	return out
 }
 
-// recordBucketWarnings names the bucket of transaction records if a plan leaves too few nodes for it.
-// The ring's own warning gives only a replication factor, which no listed bucket may have.
+// recordBucketWarnings returns a warning if the plan leaves too few nodes for the internal bucket
+// of transaction records. Package ring also warns, but mentions only the replication factor.
+// Internal buckets are not listed, so the operator could not tell which bucket is meant.
 func recordBucketWarnings(snap *metadata.Snapshot, joint *ring.Epoch) []string {
 	b, ok := snap.TransactionRecords()
 	if !ok {

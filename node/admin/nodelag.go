@@ -136,8 +136,8 @@ func (s *statusHandler) LagWarnings() (out []string) {
 		unexplained = unexplained || f.GetKind() == pb.LagFinding_KIND_WATERMARK && f.GetWhy() == ""
 	}
 	// If another node leads the periodic repair of the lagging partition, this node does not know
-	// why that repair fails. Report why its own repairs fail instead, because the cause may be the
-	// same.
+	// why that repair fails. Report instead why the repairs that this node leads are failing,
+	// because the cause may be the same.
 	if unexplained && lag.GetSetback() != "" {
 		out = append(out, fmt.Sprintf(
 			"periodic repair (watermark rounds) is failing for %d partitions that this node coordinates: %s",
@@ -178,9 +178,9 @@ func (a *nodeReports) add(id ring.NodeID, reply *pb.ListHintsReply) {
 	}
 }
 
-// fillFailureReasons adds to each node's lag report the reason why the periodic repair of its most
-// lagging partition fails. Only the node that leads a partition's repair knows the reason, so it is
-// taken from that node's report.
+// fillFailureReasons completes each node's lag report. For the partition with the highest lag, it
+// adds the reason why periodic repair is failing. Only the node that leads a partition's repair
+// knows the reason, so it is taken from that node's report.
 func (a *nodeReports) fillFailureReasons() {
 	for _, lag := range a.lags {
 		if w := lag.GetWorst(); w != nil && w.Reason == "" {

@@ -10,7 +10,8 @@ import (
 type nodePair [2]ring.NodeID
 
 // roundRobinPairs schedules all pairs of members in rounds, so that no node appears twice in a
-// round. If only is not zero, the schedule has only the pairs that include that node.
+// round. If the argument named only is a nonzero node ID, the schedule is limited to the pairs that
+// include that node.
 func roundRobinPairs(members []ring.NodeID, only ring.NodeID) (rounds [][]nodePair) {
 	members = slices.Clone(members)
 	if len(members)%2 > 0 {

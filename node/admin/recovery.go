@@ -95,7 +95,8 @@ func (s *topologyHandler) startRecovery(ctx context.Context, names []string) ([]
 	return s.state.UnsafeRecover(ctx, survivors)
 }
 
-// validateRecovery returns an error if an unlisted voter may be alive, or if a quorum still exists.
+// validateRecovery returns an error if a voter that is not listed as a survivor may be alive, or if
+// the survivors still form a majority.
 func (s *topologyHandler) validateRecovery(
 	voters []ring.NodeID, isSurvivor func(ring.NodeID) bool, reports topology.LivenessReports,
 ) error {

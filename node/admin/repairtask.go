@@ -35,8 +35,8 @@ const (
 // repairTask runs anti-entropy between all pairs of members on the partitions that they share.
 type repairTask struct {
 	handler *taskHandler
-	// bucketFilter, partitions (sorted) and node restrict the repair to one bucket, to those
-	// partitions, and to the pairs that include that node. A zero value means no restriction.
+	// bucketFilter, partitionFilter (sorted) and nodeFilter restrict the repair to one bucket, to
+	// those partitions, and to the pairs that include that node. A zero value means no restriction.
 	bucketFilter    uint64
 	partitionFilter []int
 	nodeFilter      ring.NodeID

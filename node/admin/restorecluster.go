@@ -72,8 +72,9 @@ func errRestorePartiallyStarted(err error) error {
 	return &f
 }
 
-// previewBuckets adds the buckets of a plan to out. It returns each destination bucket, or nil
-// where the restore creates it. The error names every existing bucket that prevents the restore.
+// previewBuckets adds the buckets of a plan to out. It returns one destination bucket per bucket of
+// the plan; an entry is nil if the restore will create that bucket. The error names every existing
+// bucket that prevents the restore.
 func (s *backupHandler) previewBuckets(
 	ctx context.Context, p *backup.ClusterPlan, out *pb.RestoreClusterResponse,
 ) ([]*metadata.Bucket, error) {

@@ -25,8 +25,8 @@ import (
 // registry. Instead, every node builds the same task description from the cluster metadata.
 
 const (
-	// restoreTaskKind is the kind of a restore task, and takes the place of the node name in its
-	// ID.
+	// restoreTaskKind is the task kind of a restore. It is also the prefix of a restore's task ID,
+	// where other tasks have the name of their node.
 	restoreTaskKind = "restore"
 	// maxEndedRestores is the maximum number of finished restores in a task list.
 	maxEndedRestores = 100
@@ -128,8 +128,9 @@ func (s *taskHandler) awaitRestoreTask(ctx context.Context, req *pb.GetTaskReque
 	}
 }
 
-// cancelRestoreTask stops a restore by dropping the bucket that the restore created, which has
-// never accepted a write. It never makes a partially restored bucket available to clients.
+// cancelRestoreTask stops a restore by dropping the bucket that the restore created. That is safe
+// because the bucket has never accepted a client write. If the bucket existed before the restore,
+// cancelRestoreTask fails, because clients must never see a partially restored bucket.
 func (s *taskHandler) cancelRestoreTask(
 	ctx context.Context, r *metadata.RestoreRecord,
 ) (*pb.CancelTaskResponse, error) {

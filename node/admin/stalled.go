@@ -57,9 +57,9 @@ func (o rebalanceOutage) remedies(blocked []ring.Block) map[ring.NodeID]remedy {
 	return out
 }
 
-// blockingNodes returns the unreachable nodes that b, a condition that blocks the rebalance, is
-// waiting for. It returns nil if the reachable owners suffice. It omits the nodes that are leaving
-// the ring if restarting the other nodes is enough.
+// blockingNodes returns the unreachable nodes that keep the commit condition b from being met. It
+// returns nil if the reachable owners can meet b. If restarting the nodes that stay in the ring
+// would be enough, it omits the nodes that are leaving.
 func (o rebalanceOutage) blockingNodes(b ring.Block) []ring.NodeID {
 	down := o.filterDown(b.Missing)
 	shortfall := b.Need - b.Have - (len(b.Missing) - len(down))
@@ -73,9 +73,9 @@ func (o rebalanceOutage) blockingNodes(b ring.Block) []ring.NodeID {
 	return down
 }
 
-// missingSources returns the unreachable owners of partition p from which its new owners need to
-// stream data, or nil if the reachable owners suffice. It also returns the remedy that applies to
-// any of the returned nodes that is leaving the ring.
+// missingSources returns the unreachable owners of partition p that the new owners need as
+// streaming sources. It returns nil if the reachable owners suffice. The returned remedy applies
+// only to nodes that are leaving the ring.
 func (o rebalanceOutage) missingSources(p, group int) ([]ring.NodeID, remedy) {
 	need := 0
 	for _, q := range o.quorums {

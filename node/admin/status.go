@@ -124,8 +124,9 @@ func (s *statusHandler) nodeStatus(snap *metadata.Snapshot, id ring.NodeID, hint
 	return out
 }
 
-// httpAddr returns the address of a node's HTTP port. stored is the address in the cluster metadata,
-// which has the host that a node omits from oversized gossip metadata.
+// httpAddr returns the address of a node's HTTP port. A node omits the host from its gossip
+// metadata if that metadata is too large. In that case httpAddr uses stored, the address in the
+// cluster metadata.
 func httpAddr(a metadata.NodeAttributes, stored string) string {
 	if a.HTTPAddr != "" && nodehttp.Host(a.HTTPAddr) == "" {
 		a.HTTPAddr = cmp.Or(stored, a.HTTPAddr)

@@ -149,8 +149,8 @@ func errConflictingUndo(t *pb.Task) error {
 
 // awaitExclusiveUndo returns nil once no conflicting undo runs on a reachable node. Each task is
 // visible in ListTasks before it runs this check, so if two start concurrently, at least one sees
-// the other. A task that sees an older one fails. A task that sees a newer one waits for it to end,
-// because the newer task may have passed its own check.
+// the other. If the other task is older, this task fails. If the other task is newer, this task
+// waits for it to end, because the newer task may have passed its own check.
 func (s *taskHandler) awaitExclusiveUndo(ctx context.Context, id string, arguments []task.Argument) error {
 	own, err := s.tasks.Get(id)
 	if err != nil || !slices.Contains(arguments, undoApplyArgument) {
@@ -188,7 +188,8 @@ func (s *taskHandler) ListUndoItems(
 	if nodeID == s.self {
 		return s.ListLocalUndoItems(req)
 	}
-	// A member of an earlier release would not understand the request, and has no undo tasks.
+	// A member that runs an earlier release would not understand the request, and has no undo
+	// tasks.
 	if s.view.Attributes(nodeID).FeatureLevel < metadata.FeatureCheckedRestore {
 		return nil, taskRPCError(task.ErrNotFound)
 	}

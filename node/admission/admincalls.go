@@ -12,9 +12,10 @@ import (
 	pb "github.com/starling-db/starling/proto/starling/v1"
 )
 
-// maxPreAuthRequestBytes is the size up to which an administrative request is decoded before
-// it is authorized. Some permissions depend on the request, and the audit entry of a refused call
-// names its target. A decoded message can take a hundred times its encoded size.
+// maxPreAuthRequestBytes is the largest administrative request that is decoded before the caller is
+// authorized. Decoding comes first because some permissions depend on the request's content, and
+// the audit entry of a refused call names its target. The size is limited because a decoded message
+// can take a hundred times its encoded size in memory.
 const maxPreAuthRequestBytes = 64 << 10
 
 // ClusterServiceDesc returns the Cluster service descriptor with its handlers wrapped, so that a
@@ -61,8 +62,9 @@ func (g *Gate) receiveAdminRequest(ctx context.Context, method string, req any, 
 	return nil
 }
 
-// authorizeRequestSize returns an error unless the request is small, or the caller is known to be
-// authorized whatever the request contains. The other methods have no valid large requests.
+// authorizeRequestSize checks whether a request of size bytes may be decoded. A small request
+// always may. A large one may only if the method's permission does not depend on the request's
+// content, and the caller has that permission. For all other methods, valid requests are small.
 func (g *Gate) authorizeRequestSize(ctx context.Context, user, method string, size int) error {
 	if size <= maxPreAuthRequestBytes {
 		return nil

@@ -85,8 +85,8 @@ func formatUndo(r *pb.StartUndoRequest) string {
 	return r.GetBucket() + " from " + formatTime(r.GetFromMs()) + " to " + formatTime(r.GetToMs())
 }
 
-// formatRevokedToken returns the token ID that a request names. It omits anything else, which may
-// be a secret.
+// formatRevokedToken returns the audit target of a revocation. The request's token field holds
+// either a token ID or the token itself. Only an ID is returned, because a token is a secret.
 func formatRevokedToken(r *pb.RevokeTokenRequest) string {
 	if auth.IsTokenID(r.GetToken()) {
 		return r.GetToken()

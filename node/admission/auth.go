@@ -121,8 +121,8 @@ func (g *Gate) RequireTLS(ctx context.Context) (addr string, err error) {
 	return c.RemoteAddr().String(), nil
 }
 
-// Caller identifies an authenticated caller. Token and Expires are its token and the token's
-// expiration time. Both are zero if it authenticated with a certificate.
+// Caller identifies an authenticated caller. Token is the caller's bearer token, and Expires is
+// that token's expiration time. Both are zero if the caller authenticated with a certificate.
 type Caller struct {
 	Name, Addr string
 	Token      secret.Text

@@ -351,9 +351,9 @@ func isShortRequest(op string, size int) bool {
 			op == "increment")
 }
 
-// maxReplyMargin is the maximum time by which a request times out on the node before the caller's
-// deadline. The timeout error reports how far the request got, and the margin lets that error
-// arrive while the caller is still waiting.
+// maxReplyMargin caps the reply margin: the node times a request out up to this long before the
+// caller's deadline. The timeout error reports how far the request got, and the margin lets that
+// error arrive while the caller is still waiting.
 const maxReplyMargin = 25 * time.Millisecond
 
 // WithRequestDeadline returns a context that expires shortly before the deadline of ctx, or after
@@ -361,10 +361,10 @@ const maxReplyMargin = 25 * time.Millisecond
 func (g *Gate) WithRequestDeadline(ctx context.Context) (context.Context, context.CancelFunc) {
 	deadline, ok := ctx.Deadline()
 	if ok {
-		// If the deadline has already passed, a negative margin would move it later, so clamp the
-		// margin at zero. A context with a later deadline than its parent's relies on the parent to
-		// expire. The context of a call on a Session stream does not expire: it only reports its
-		// deadline (see Call.ReportedDeadline).
+		// Clamp the margin at zero. If the deadline has already passed, the margin would be
+		// negative and give the child context a later deadline than its parent. The child would
+		// then rely on the parent to expire. But on a Session stream, the parent only reports a
+		// deadline and never expires (see Call.ReportedDeadline).
 		deadline = deadline.Add(-max(0, min(time.Until(deadline)/10, maxReplyMargin)))
 	} else {
 		deadline = time.Now().Add(g.opts.RequestTimeout)
@@ -407,8 +407,8 @@ func (g *Gate) ReserveCapacity(call *Call, size int, short bool) (release func(e
 	}, nil
 }
 
-// ReleasePermit removes the client call of ctx, if any, from the adaptive concurrency limit. The call
-// still counts toward --max-in-flight.
+// ReleasePermit stops counting the client call in ctx, if any, toward the adaptive concurrency
+// limit. The call still counts toward --max-in-flight.
 func ReleasePermit(ctx context.Context) {
 	if c := ClientCallFromContext(ctx); c != nil {
 		c.limiterPermit.End(adaptive.Failed)

@@ -11,8 +11,9 @@ func (g *Gate) GuaranteesServiceDesc() *grpc.ServiceDesc {
 	return g.dataServiceDesc(pb.Guarantees_ServiceDesc)
 }
 
-// unwrapGuaranteed returns the KV call inside a call of the Guarantees service, so that both have
-// the same permissions, limits and metrics. It returns other calls unchanged.
+// unwrapGuaranteed returns the KV method and request that a Guarantees call wraps. The call then
+// gets the same permissions, limits and metrics as the plain KV call. Other calls are returned
+// unchanged.
 func unwrapGuaranteed(method string, req any) (string, any) {
 	wrapper, _ := req.(*pb.GuaranteedRequest)
 	switch r := wrapper.GetRequest().(type) {

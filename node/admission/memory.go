@@ -153,18 +153,19 @@ func (g *Gate) ReserveMemory(ctx context.Context, size int) error {
 
 type rejectLargeReadsKey struct{}
 
-// WithoutLargeReads returns a context in which ReserveMemory fails as it does for a call with
-// RejectLargeReads. A request's quota covers one large item, so a request that reads many items
-// concurrently uses this context and then reads the large ones in sequence.
+// WithoutLargeReads returns a context in which reading a large item fails instead of waiting for
+// memory, as with Call.RejectLargeReads. A request's quota covers one large item, so a request that
+// reads many items concurrently uses this context and then reads the large ones in sequence.
 func WithoutLargeReads(ctx context.Context) context.Context {
 	return context.WithValue(ctx, rejectLargeReadsKey{}, true)
 }
 
-// ReserveForwarded blocks until a write that another node forwarded has a quota for its value or for
-// the stored item, if it needs one. The caller must release call.Quota.
+// ReserveForwarded reserves a memory quota for a write that another node forwarded, blocking if
+// necessary. The quota covers the new value or the stored item, whichever is larger. Small writes
+// need no quota. The caller must release call.Quota.
 //
-// The quota does not come from the pool of client requests. Those hold their quota while they are
-// forwarded, so two nodes with full pools would wait for each other.
+// Forwarded writes have their own memory pool. A client request keeps its quota while it is
+// forwarded, so with a shared pool, two full nodes that forward to each other would deadlock.
 func (g *Gate) ReserveForwarded(ctx context.Context, call *Call, valueBytes, storedBytes int) error {
 	size := max(valueBytes, storedBytes)
 	if !g.HasMemoryLimit() || size <= LargeMessageBytes {
@@ -178,8 +179,9 @@ func (g *Gate) ReserveForwarded(ctx context.Context, call *Call, valueBytes, sto
 	return g.waitForQuota(ctx, call, &call.Quota, g.forwardedPool, quotaBytes(size))
 }
 
-// maxWaitingForwardedBytes bounds the values of the forwarded writes that wait for a quota. They count
-// as peer requests meanwhile, and must leave capacity for replica writes.
+// maxWaitingForwardedBytes limits the total value size of the forwarded writes that are waiting for
+// a quota. While they wait, they use the memory budget for peer requests. The limit leaves half of
+// that budget for replica writes.
 func maxWaitingForwardedBytes(o Options) int64 { return int64(o.Memory.PeerRequests) / 2 }
 
 // ReservePeerRead blocks until the node has memory to read a large item of size bytes for another
@@ -220,8 +222,8 @@ func quotaBytes(size int) int64 {
 	return memoryAmplification * int64(size/LargeMessageBytes+1) * LargeMessageBytes
 }
 
-// waitForQuota blocks until it has grown the given quota from pool, for at most half of the
-// request's remaining time.
+// waitForQuota grows quota to the given number of bytes, taking memory from pool. It waits for at
+// most half of the request's remaining time.
 func (g *Gate) waitForQuota(
 	ctx context.Context, c *Call, quota *inflight.Reservation, pool *inflight.MemoryPool, bytes int64,
 ) error {

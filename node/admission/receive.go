@@ -19,7 +19,8 @@ import (
 )
 
 // MessageReader returns a reader that reports the size of each message before receiving it. It
-// returns nil if the node has no memory limit or the call that ctx belongs to does not support that.
+// returns nil if the node has no memory limit or if the call does not reveal sizes in advance (see
+// frames.NewMessageReader).
 func (g *Gate) MessageReader(ctx context.Context) *frames.MessageReader {
 	if !g.HasMemoryLimit() {
 		return nil
@@ -41,7 +42,8 @@ func (g *Gate) receiveRequest(call *Call, req any, receive func(any) error) erro
 	} else if err != nil {
 		return err
 	}
-	// Wait for the half-close as part of the read, so that a stalled client holds no memory quota.
+	// The callback also waits for the client to half-close the stream. That happens before the
+	// call's memory quota is reserved, so a client that stalls there does not hold one.
 	return g.receive(call, size, req, func(m *frames.RawMessage) error {
 		if err := r.ReadBody(m); err != nil {
 			return err
@@ -106,8 +108,9 @@ func (g *Gate) receive(call *Call, expectedSize int, req any, read func(*frames.
 	return nil
 }
 
-// waitToReceive blocks until quota covers the receive buffers of a large request. The client fills
-// the stream's flow control window meanwhile, so a memory limit also bounds the waiting requests.
+// waitToReceive blocks until quota covers the receive buffers of a large request. A waiting request
+// still uses memory, because the client fills the stream's flow control window. Under a memory
+// limit, the number of waiting requests is therefore limited too.
 func (g *Gate) waitToReceive(call *Call, quota *inflight.Reservation, size int) error {
 	if err := g.CheckServing(); err != nil {
 		return err

@@ -44,8 +44,8 @@ func (b *refusalBudget) take(user string, now time.Time) bool {
 	return true
 }
 
-// auditRefusal writes an audit entry for a call that an authenticated user was refused, unless it
-// is a data request. req is nil if the request was not decoded.
+// auditRefusal writes an audit entry when the call of an authenticated user is refused. It skips
+// data requests. req is nil if the request was not decoded.
 func (g *Gate) auditRefusal(ctx context.Context, method string, req any, cause error) {
 	if strings.HasPrefix(method, "/"+pb.KV_ServiceDesc.ServiceName+"/") ||
 		strings.HasPrefix(method, "/"+pb.Transactions_ServiceDesc.ServiceName+"/") ||

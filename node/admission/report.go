@@ -48,9 +48,9 @@ func incomingTraceparent(ctx context.Context) string {
 }
 
 // WantsExplain reports whether the request's report needs the coordinator's trace (a pb.Explain) of
-// a quorum read or write that lasted for elapsed. It does if the request is traced or the operation
-// exceeded half of the slow-request threshold. Half is used because a request may consist of two
-// operations that exceed the threshold only together.
+// a quorum operation. elapsed is the operation's duration. The trace is needed if the request is
+// traced or the operation exceeded half of the slow-request threshold. Half is used because a
+// request may consist of two operations that exceed the threshold only together.
 func (g *Gate) WantsExplain(ctx context.Context, elapsed time.Duration) bool {
 	c := callFromContext(ctx)
 	return c != nil && (c.traced || g.opts.SlowThreshold > 0 && elapsed > g.opts.SlowThreshold/2)
@@ -201,7 +201,8 @@ func (g *Gate) setBucketAndToken(r *pb.SlowRequest, req any) {
 	}
 }
 
-// reportedPart returns the first item of a transaction or snapshot, and any other request unchanged.
+// reportedPart returns the part of req that supplies a report's bucket and ring token. That is the
+// first item of a transaction or snapshot, and req itself for any other request.
 func reportedPart(req any) any {
 	if r, ok := req.(*pb.TransactRequest); ok && len(r.GetActions()) > 0 {
 		return r.GetActions()[0]

@@ -19,9 +19,10 @@ import (
 // bound, and the clock issues timestamps only up to that bound. A restarted node resumes its clock
 // at the bound, which must therefore be no further ahead than the clock offset that peers accept.
 //
-// Guard also checks for a wall clock jump whenever it raises the bound, because no version can be
-// created above the bound before then. After a forward jump, a single timestamp from the future
-// would keep the hybrid clock ahead for the length of the jump.
+// Guard also checks for a wall clock jump each time it raises the bound. That catches a forward
+// jump in time, because the clock cannot issue timestamps above the old bound until then.
+// Otherwise, a single timestamp from the future would keep the hybrid clock ahead for the length of
+// the jump.
 type Guard struct {
 	clock    *causal.Clock
 	store    *storage.Store
@@ -31,10 +32,10 @@ type Guard struct {
 	monotonicNow func() time.Duration
 	// raiseTimeout limits how long NowAfter waits for a new upper bound to be persisted.
 	raiseTimeout time.Duration
-	confirmer    WallClockConfirmer // see SetConfirmer; guarded by sem
+	confirmer    WallClockConfirmer // see SetConfirmer; guarded by boundSem
 
 	// The wall and monotonic clock readings at the last successful verification. verifiedWallMs is
-	// 0 until the first one. Guarded by sem.
+	// 0 until the first one. Guarded by boundSem.
 	verifiedWallMs    int64
 	verifiedMonotonic time.Duration
 }
@@ -60,8 +61,9 @@ func New(
 	}
 }
 
-// SetConfirmer registers the peers that confirm a wall clock jump. They cannot be passed to New,
-// because the cluster metadata, which lists them, needs timestamps from the guard.
+// SetConfirmer registers the component that asks peers to confirm a wall clock jump. It cannot be
+// passed to New because of a dependency cycle: the cluster metadata lists the peers, and the
+// metadata needs timestamps from the Guard.
 func (g *Guard) SetConfirmer(peers WallClockConfirmer) {
 	g.boundSem <- struct{}{}
 	defer func() { <-g.boundSem }()
@@ -69,7 +71,8 @@ func (g *Guard) SetConfirmer(peers WallClockConfirmer) {
 }
 
 // confirmWallClock reports whether the wall clock is correct after a jump. If no WallClockConfirmer
-// is registered, it only compares the wall clock with the hybrid clock. The caller must hold sem.
+// is registered, it only compares the wall clock with the hybrid clock. The caller must hold
+// boundSem.
 func (g *Guard) confirmWallClock(ctx context.Context) bool {
 	if g.confirmer == nil {
 		return localClockProblem(g.clock) == ""
@@ -113,7 +116,7 @@ func (g *Guard) Observe(h uint64) error {
 
 // verifyWallClock checks the wall clock against the monotonic clock and, if it has jumped, against
 // peers. It returns the verified time, which the caller must use because the clock could jump
-// before it is read again. The caller must hold sem.
+// before it is read again. The caller must hold boundSem.
 func (g *Guard) verifyWallClock(ctx context.Context) (nowMs int64, err error) {
 	now, at := g.clock.WallTime().UnixMilli(), g.monotonicNow()
 	jump := time.Duration(now-g.verifiedWallMs)*time.Millisecond - (at - g.verifiedMonotonic)
@@ -152,7 +155,8 @@ const boundCheckInterval = 50 * time.Millisecond
 // bound.
 func (g *Guard) boundHeadroom() time.Duration { return g.clock.MaxOffset() * 4 / 5 }
 
-// RaiseUpperBound persists a new upper bound for the hybrid clock. The bound is ahead of the
+// RaiseUpperBound persists a new upper bound for the hybrid clock, which issues no timestamps above
+// that bound (see Guard). wanted is the timestamp that the caller needs. The bound is ahead of the
 // current time and greater than wanted, unless wanted is further ahead than the maximum clock
 // offset. Concurrent callers share one update of the bound.
 func (g *Guard) RaiseUpperBound(ctx context.Context, wanted causal.HLC) error {

@@ -68,8 +68,8 @@ func (s *SkewTracker) Reset() {
 }
 
 // ClockProblem returns the reason why this node's clock cannot be trusted, or "" if it can. The
-// clock is considered wrong if it differs too much from those of a majority of the compared nodes,
-// where this node counts as agreeing with itself.
+// clock is considered wrong if a majority of the compared nodes differ from it by more than the
+// maximum offset. This node counts as one of those nodes, and agrees with itself.
 func (s *SkewTracker) ClockProblem() string {
 	ahead, disagree, votes := s.compareClocks()
 	if 2*disagree <= votes+1 {

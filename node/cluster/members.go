@@ -6,8 +6,8 @@ import (
 	"github.com/starling-db/starling/ring"
 )
 
-// LiveRank returns the number of live members that precede this node in the member list of e's
-// current ring layout, or -1 if this node is not in the layout.
+// LiveRank returns this node's zero-based position among the live members of e's current ring
+// layout, or -1 if this node is not in the layout.
 func (v *View) LiveRank(e *ring.Epoch) int {
 	rank := 0
 	for _, m := range e.Base.Members() {

@@ -11,14 +11,15 @@ import (
 const storageFailureRetention = time.Hour
 
 // storageFailures records which nodes recently stopped after a storage failure. Such a node exits
-// before its metrics can be scraped, so its peers and its next process report the failure.
+// before its metrics can be scraped, so its peers report the failure instead, as does the node
+// itself after a restart.
 type storageFailures struct {
 	mu sync.Mutex
 	at map[ring.NodeID]time.Duration // readings of Options.MonotonicNow
 }
 
-// RecordStorageFailure records that a node, which may be the local one, stopped after a storage
-// failure that has the given age.
+// RecordStorageFailure records that node id, which may be this node, stopped after a storage
+// failure. age is how long ago the failure occurred.
 func (v *View) RecordStorageFailure(id ring.NodeID, age time.Duration) {
 	f := &v.storageFailures
 	f.mu.Lock()

@@ -8,11 +8,11 @@ import (
 	"strconv"
 )
 
-// Advertise returns the address to advertise for a listener whose actual host:port is bound. A
-// non-empty override (host or host:port) takes precedence; if it has no port, the listener's port
-// is added. Without an override, the listener's host is used. If that host is unspecified (0.0.0.0
-// or ::), Advertise picks an address from interfaces (normally net.InterfaceAddrs), preferring
-// private to public to loopback.
+// Advertise returns the address to advertise for a listener. The bound argument is the listener's
+// actual host:port. A non-empty override (host or host:port) takes precedence; if it has no port,
+// the listener's port is added. Without an override, the listener's host is used. If that host is
+// unspecified (0.0.0.0 or ::), Advertise picks an address from interfaces (normally
+// net.InterfaceAddrs), preferring private to public to loopback.
 func Advertise(bound, override string, interfaces func() ([]net.Addr, error)) (string, error) {
 	host, port, err := net.SplitHostPort(bound)
 	if err != nil {

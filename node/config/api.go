@@ -21,7 +21,8 @@ func (c Config) checkAPI() error {
 }
 
 // CheckOrigins returns an error unless each origin has the form that browsers send in the Origin
-// header. It rejects wildcards, which would open a node without authentication to every website.
+// header. It rejects wildcards, because they would let every website access a node that requires no
+// authentication.
 func CheckOrigins(origins []string) error {
 	for _, origin := range origins {
 		u, err := url.Parse(origin)

@@ -20,8 +20,9 @@ const (
 	// minAutoCache and maxAutoCache bound an automatic cache size. The maximum is the largest cache
 	// that the storage package accepts.
 	minAutoCache, maxAutoCache Bytes = 4 << 20, 1 << 40
-	// minGCHeadroom is the least heap growth between collections, in percent, that automatic sizes
-	// allow for. It also applies with GOGC=off, where only GOMEMLIMIT triggers collections.
+	// minGCHeadroom is the lowest GOGC value that automatic cache sizing assumes: the heap must be
+	// able to grow by this percentage between collections. It also applies with GOGC=off, where
+	// only GOMEMLIMIT triggers collections.
 	minGCHeadroom = 25
 	// maxMemory32Bit is the memory that a 32-bit process can address on all operating systems.
 	maxMemory32Bit = 2 << 30
@@ -81,8 +82,8 @@ func availableMemory() sysmem.Limit {
 	return memory
 }
 
-// fitCaches divides the cache budget, less any explicit cache size, equally among the automatic
-// caches. It performs no I/O.
+// fitCaches subtracts any explicit cache size from cacheBudget, and divides the rest equally among
+// the caches that are set to AutoSize. It performs no I/O.
 func (c Config) fitCaches(memory sysmem.Limit, gcPercent int) (Config, error) {
 	keys := c.autoKeys()
 	if memory.Bytes == 0 {
@@ -119,7 +120,8 @@ func (c Config) fitCaches(memory sysmem.Limit, gcPercent int) (Config, error) {
 func (c Config) cacheBudget(memory Bytes, gcPercent int) Bytes {
 	peak := float64(memory) * 5 / 8
 	live := Bytes(peak * 100 / float64(100+max(gcPercent, minGCHeadroom)))
-	// The limit on requests is rarely reached, and its default would exhaust a small container.
+	// Set aside at most 1/8 of the memory for requests. MaxInFlightBytes is rarely reached, and its
+	// default would use up a small container.
 	requests := min(c.MaxInFlightBytes, memory/8)
 	return live - c.heapWithoutCaches() - requests
 }

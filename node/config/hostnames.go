@@ -45,8 +45,9 @@ var hostNameSyntax = regexp.MustCompile(`^([\pL\pM\pN_-]+(\.|$))+$`)
 // maxHostNameBytes is the maximum length of a DNS name without its final dot.
 const maxHostNameBytes = 253
 
-// checkHostName rejects a malformed name, so that the server does not wait for it. Several labels
-// that have only digits are a mistyped IP address; a single one can be a container's host name.
+// checkHostName rejects a malformed name, so that the server does not wait for that name to
+// resolve. A name of digits and dots, such as "10.0.0.256", counts as a mistyped IP address. A name
+// of digits alone is valid, because a container can have such a host name.
 func checkHostName(host string) error {
 	name := strings.TrimSuffix(host, ".")
 	mistypedIP := strings.Contains(name, ".") && strings.Trim(name, "0123456789.") == ""

@@ -45,8 +45,8 @@ type settingSource struct {
 // flags defined by AddFlags (flags may be nil), environ (in the form of os.Environ), the YAML file
 // at path (or at STARLING_CONFIG, if path is empty) and Default. An empty variable counts as unset.
 //
-// A setting and its alias follow the same precedence; one source may give both only with equal
-// values. The error lists every invalid setting and its source.
+// The precedence is the same whether a source uses a setting's name or its alias. If one source
+// uses both, their values must be equal. The error lists every invalid setting and its source.
 func Load(flags *pflag.FlagSet, environ []string, path string) (Config, error) {
 	c := Default()
 	if path == "" {
@@ -77,7 +77,7 @@ func Load(flags *pflag.FlagSet, environ []string, path string) (Config, error) {
 	return Config{}, errors.Join(errs...)
 }
 
-// apply copies the layer's values into c and returns an error for each invalid key.
+// apply copies the source's values into c and returns an error for each invalid key.
 func (l settingSource) apply(c *Config) []error {
 	var errs []error
 	setBy := make(map[string]string) // the spelling under which this layer set each setting
@@ -159,8 +159,8 @@ func fileLayer(path string) (settingSource, error) {
 	return l, nil
 }
 
-// flatten adds the values of a YAML tree to the layer. Settings are flat, so nested keys are joined
-// with dots and later reported as unknown.
+// flatten adds the values of a YAML tree to l. Settings are flat, so nested keys are joined with
+// dots and later reported as unknown.
 func (l settingSource) flatten(prefix string, tree map[string]any) {
 	for key, v := range tree {
 		if subtree, nested := v.(map[string]any); nested && len(subtree) > 0 {

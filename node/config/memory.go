@@ -9,15 +9,15 @@ import (
 // MemoryBudget holds the byte bounds of a node's queues and buffers. Config.MemoryBudget derives
 // them from a memory limit.
 //
-// No bound can cause a deadlock, within a node or between nodes, because requests wait in one order:
-// Receiving, LargeRequests, Forwarded, PeerReplies, RecordLoads. The other bounds reject instead
-// of waiting.
+// No bound can cause a deadlock, within a node or between nodes, because every request acquires
+// memory in the same order: Receiving, LargeRequests, Forwarded, PeerReplies, RecordLoads. The
+// other bounds reject instead of waiting.
 type MemoryBudget struct {
 	// Limit is the hard limit on the memory of the process, and GoLimit is the soft limit for the Go
 	// runtime. Both are 0 if the process has no limit.
 	Limit, GoLimit Bytes
-	// Shortfall is the amount by which the required memory exceeds GoLimit. The required memory holds
-	// the full caches and memtables and a write of the maximum size.
+	// Shortfall is the amount by which the required memory exceeds GoLimit. The node requires
+	// memory for full caches and memtables, plus one write of the maximum size.
 	Shortfall Bytes
 
 	// LargeRequests bounds the memory quotas of client requests that read or write more than 1 MiB.
@@ -68,13 +68,14 @@ const (
 // none, and a limit never raises a bound. The cache sizes must not be AutoSize; see SizeCaches.
 // MemoryBudget performs no I/O.
 //
-// A fifth of the limit is left to the kernel (socket buffers and dirty pages count toward a cgroup's
-// limit) and to allocations that outpace the garbage collector. The caches and memtables come next.
-// The bounds divide the remainder into 32 shares, and their minimums can add to that.
+// A fifth of the limit is left to the kernel (socket buffers and dirty pages count toward a
+// cgroup's limit) and to allocations that outpace the garbage collector. The caches and memtables
+// are subtracted next. The remainder is divided into 32 equal shares, and each bound gets a fixed
+// number of them. Some bounds also have a minimum, so the total can exceed the remainder.
 //
 // The budget is an estimate that relies on the bounds not all being reached at once. It counts
-// PeerQueue and PeerReplies for only one connection, and omits the pool for peer reads, the
-// relay buffer and the HTTP API's pools, which together have the size of Receiving.
+// PeerQueue and PeerReplies for only one connection, and omits the pool for peer reads, the relay
+// buffer and the HTTP API's pools. The HTTP API's pools together are as large as Receiving.
 func (c Config) MemoryBudget(limit Bytes) MemoryBudget {
 	peers := transport.DefaultLimits
 	b := MemoryBudget{
@@ -95,7 +96,8 @@ func (c Config) MemoryBudget(limit Bytes) MemoryBudget {
 
 	b.LargeRequests = min(b.LargeRequests, 8*share)
 	b.Receiving = min(b.Receiving, 4*share)
-	// The window limits a session's throughput, so it grows faster until it reaches 1 MiB.
+	// A small window limits a session's throughput. The window therefore gets 1/16 of a share up to
+	// 1 MiB, and exceeds 1 MiB only if 1/64 of a share does.
 	b.StreamWindow = min(b.StreamWindow, max(share/64, min(share/16, 1<<20), minStreamWindow))
 	b.WaitingRequests = int(min(max(2*share/b.StreamWindow, minWaitingRequests), 1<<20))
 	b.SmallRequests = max(share, minSmallRequests)

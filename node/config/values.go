@@ -72,8 +72,8 @@ func (b Bytes) String() string {
 	return strconv.FormatInt(int64(b), 10) + "B"
 }
 
-// Hedge configures when a read queries an extra replica: after the recent p95 latency of the
-// queried replicas (Auto), after a fixed delay, or never (the zero value).
+// Hedge configures when a read queries an extra replica: after a delay derived from the recent p95
+// latency of the queried replicas (Auto), after a fixed delay (After), or never (the zero value).
 type Hedge struct {
 	Auto  bool
 	After time.Duration

@@ -47,9 +47,9 @@ func (k *cache[T]) get(
 }
 
 // clusterStatus returns the cluster status, with the nodes sorted by name. Liveness is the local
-// node's current view, while the fields that other nodes report may be cached for a few seconds. The
-// cache is shared by all users. That is safe because the uncached local call comes first and
-// requires the same permission.
+// node's current view, while the fields that other nodes report may be cached for a few seconds.
+// The cache is shared by all users. That is safe because clusterStatus first makes an uncached
+// local Status call, which fails if the user lacks the permission.
 func (c *console) clusterStatus(ctx context.Context) (*client.Status, error) {
 	s, err := c.sortedLocalStatus(ctx)
 	if err != nil {

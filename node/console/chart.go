@@ -47,7 +47,8 @@ type chartRow struct {
 	Values []string // the maximum of each series since the previous row
 }
 
-// series describes one line of a chart. Its value function returns NaN for an unknown value.
+// series describes one line of a chart. class is the line's CSS class, and name is its label. The
+// value function returns NaN for an unknown value.
 type series struct {
 	class, name string
 	value       func(*client.ActivityInterval) float64
@@ -55,7 +56,8 @@ type series struct {
 
 // unit describes the values on a vertical axis.
 type unit struct {
-	// base is the factor between prefixes, and minTop is the lowest value at the top of the axis.
+	// base is the factor between unit prefixes: 1000, or 1024 for bytes. The axis always extends to
+	// at least minTop.
 	base, minTop float64
 	format       func(float64) string
 }

@@ -12,7 +12,8 @@ import (
 // placeholders are the words in suggested commands that the user must replace.
 var placeholders = []string{"BUCKET", "HOST:7403", "KEY", "NAME", "NEW", "SORT", "TIME", "VALUE"}
 
-// hasPlaceholder reports whether a command is unsafe to run as it is, and so gets no Copy button.
+// hasPlaceholder reports whether command contains a word that the user must replace. Such a command
+// is unsafe to run as is, so it gets no Copy button.
 func hasPlaceholder(command string) bool {
 	return slices.ContainsFunc(strings.Fields(command),
 		func(word string) bool { return slices.Contains(placeholders, word) })

@@ -21,7 +21,8 @@ type conflictCountRow struct{ Bucket, Count string }
 // conflictSampleRow is one sampled conflict. Link is empty if the key is truncated.
 type conflictSampleRow struct{ Key, Link, Detected, Discarded, Winner string }
 
-// loadConflictsPage bypasses the shared caches, because access to keys depends on the user.
+// loadConflictsPage loads the Conflicts page. It bypasses the caches that all users share, because
+// the page shows item keys, which not every user may read.
 func (c *console) loadConflictsPage(r *http.Request) (pageLayout, string, error) {
 	const command = "starling debug conflicts"
 	body := conflictsPage{Bucket: r.URL.Query().Get("bucket")}

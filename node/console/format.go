@@ -22,8 +22,8 @@ func formatDuration(d time.Duration) string {
 	return text
 }
 
-// formatAge formats a duration in its largest unit, rounded down. Up to two days, it uses hours and
-// minutes.
+// formatAge formats a duration, rounded down. It uses seconds below one minute, hours and minutes
+// below two days, and days from then on.
 func formatAge(d time.Duration) string {
 	const day = 24 * time.Hour
 	switch {

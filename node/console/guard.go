@@ -21,8 +21,8 @@ const (
 	cookieName     = "__Host-starling"
 )
 
-// securityHeaders are set on every response. They restrict pages to the styles and scripts in
-// static, and allow forms to be submitted only to this node.
+// securityHeaders are set on every response. They restrict pages to the styles and scripts in the
+// static directory, and allow forms to be submitted only to this node.
 var securityHeaders = map[string]string{
 	"Content-Security-Policy": "default-src 'none'; style-src 'self'; script-src 'self'; img-src 'self'; " +
 		"connect-src 'self'; form-action 'self'; " +

@@ -11,7 +11,8 @@ import (
 
 // chartRange is a selectable time range. Name is its value in the range query parameter.
 type chartRange struct {
-	Name, Label  string
+	Name, Label string
+	// length is the duration of the range, and tick is the time between axis labels.
 	length, tick time.Duration
 }
 
@@ -49,7 +50,8 @@ func newActivityReport(a *client.Activity, err error) activityReport {
 }
 
 // clusterActivity returns the activity of all members. The result is cached for all users, which is
-// safe because obtaining s requires the same permission. The caller must not modify it.
+// safe because the caller needed the same permission to obtain the status s. The caller must not
+// modify the result.
 func (c *console) clusterActivity(ctx context.Context, s *client.Status, span chartRange) activityReport {
 	return newActivityReport(c.activityCaches[span.Name].get(ctx, c.Now(), statusFingerprint(s),
 		func(ctx context.Context) (*client.Activity, error) {

@@ -16,7 +16,8 @@ type nodeRow struct {
 	CPU, Memory, FreeDisk, Certificate, Hints measurement
 }
 
-// measurement is a value with an optional note and an optional badge class.
+// measurement is a displayed value with an optional note. Class, if set, is the CSS class of a
+// badge, such as classCritical.
 type measurement struct{ Value, Note, Class string }
 
 var unknownMeasurement = measurement{Value: noData, Class: classInactive}
@@ -89,9 +90,9 @@ func stateBadge(n *client.NodeStatus) badge {
 var severityClasses = map[client.Severity]string{client.Green: classOK, client.Yellow: classWarning,
 	client.Red: classCritical}
 
-// repairBadge describes the last full repair of a node's partitions. The repair lag in the node's
-// status does not prove that a repair took place, because it counts from the node's start until the
-// first one. Only r distinguishes the two cases.
+// repairBadge describes the last full repair of a node's partitions. The repair lag in n does not
+// prove that a repair took place: before the first repair, the lag counts from the node's start.
+// Only r.LastFullRepairAge shows whether there has been a repair. r may be nil.
 func repairBadge(n *client.NodeStatus, r *client.NodeResources) badge {
 	class := cmp.Or(severityClasses[humanize.LagSeverity(*n)], classInactive)
 	unproven := class

@@ -30,7 +30,7 @@ type overviewPage struct {
 	Events  eventList
 }
 
-// statTile is a summary tile: a labeled value with an optional note.
+// statTile is a summary tile: a labeled value with an optional note and CSS class.
 type statTile struct {
 	Name, Value, Note, Class string
 }
@@ -77,8 +77,9 @@ func (c *console) findings(ctx context.Context, s *client.Status) ([]doctor.Find
 		func(ctx context.Context) ([]doctor.Finding, error) { return doctor.Examine(ctx, c.Cluster) })
 }
 
-// overviewNodes selects up to maxListedNodes from nodes that are sorted by name, and keeps that
-// order. It prefers the least healthy nodes, and fills the remaining places by name.
+// overviewNodes selects up to maxListedNodes nodes for the Overview page. It picks the least
+// healthy nodes first, then healthy nodes in name order. The input must be sorted by name, and so
+// is the result.
 func overviewNodes(nodes []client.NodeStatus) []client.NodeStatus {
 	selected := slices.DeleteFunc(humanize.LeastHealthyFirst(nodes),
 		func(n client.NodeStatus) bool { return !isUnhealthy(&n) })
@@ -186,7 +187,8 @@ func statTiles(s *client.Status, a activityReport) []statTile {
 	}
 }
 
-// repairTile shows the oldest last full repair among the nodes that report one.
+// repairTile builds the "Last full repair" tile. Each node reports the time since its last full
+// repair, and the tile shows the longest.
 func repairTile(s *client.Status, a activityReport) statTile {
 	var oldest time.Duration
 	repaired, unrepaired, unknown := 0, 0, 0

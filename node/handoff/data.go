@@ -20,19 +20,20 @@ type Cluster interface {
 
 // Replicas reports the local replicas that lack data.
 type Replicas interface {
-	// MissingRequiredRanges returns the number of token ranges that the node has not finished
-	// streaming and that it owns in the current layout, or gains by joining.
+	// MissingRequiredRanges returns the number of required token ranges that the node has not
+	// finished streaming. A range is required if the node owns it in the current layout, or is
+	// joining the cluster and will own it.
 	MissingRequiredRanges() int
 	// RebuildingPartitions returns the number of replicas that the node is rebuilding.
 	RebuildingPartitions() int
 }
 
 // DataCheck is the part of /readyz?settled that reports whether this node has the data that it
-// owns. It fails for at most maxSettleWait after the node starts or becomes a member.
+// owns. It always passes once maxSettleWait has elapsed since the node started or became a member.
 //
-// Once a member has streamed its ranges, only a rebuild can fail the check. A rebalance can commit
-// while many members are still streaming, and a readiness probe would otherwise take all of them out
-// of service.
+// Once a member has streamed its ranges, only a rebuild can fail the check. Streaming for a later
+// rebalance is ignored. A rebalance can commit while many members are still streaming, and failing
+// their readiness probes would take all of them out of service.
 type DataCheck struct {
 	cluster  Cluster
 	replicas Replicas
@@ -71,7 +72,7 @@ func (d *DataCheck) Check() error {
 	if since == nil || now-*since > maxSettleWait {
 		return nil
 	}
-	// Do not reuse a success from an earlier membership.
+	// If the node has left the ring and joined again, a cached success no longer applies.
 	if now >= d.cachedUntil || d.cachedErr == nil && since != d.streamedFor {
 		d.cachedErr, d.cachedUntil = d.checkReplicas(since), now+settleCacheTTL
 	}

@@ -54,7 +54,8 @@ func NewDrainCheck(view *cluster.View, hints HintLister, gate *admission.Gate) *
 	return &DrainCheck{view: view, hints: hints, gate: gate, startTime: view.MonotonicNow()}
 }
 
-// Check returns an error while other nodes may hold hints for this node from before it started.
+// Check returns an error while other nodes may hold hints for writes that this node missed before
+// it started.
 func (s *DrainCheck) Check(ctx context.Context) error {
 	if s.view.MonotonicNow()-s.startTime > maxSettleWait {
 		return nil
@@ -70,7 +71,8 @@ func (s *DrainCheck) Check(ctx context.Context) error {
 }
 
 // CheckConnected implements /readyz?connected. It returns an error if most members do not answer
-// this node. An isolated node passes Check, because it skips members that it considers dead.
+// this node. Check cannot detect this case, because it skips the members that this node considers
+// dead.
 func (s *DrainCheck) CheckConnected(ctx context.Context) error {
 	resp, _, err := s.query(ctx)
 	if err != nil {
@@ -101,8 +103,8 @@ func (s *DrainCheck) query(ctx context.Context) (_ *pb.HintsResponse, uptime tim
 	return s.cached, s.cachedUptime, s.cachedErr
 }
 
-// checkNoPendingHints returns an error if a peer holds hints for this node from before it started,
-// or if a live member does not respond.
+// checkNoPendingHints returns an error if a peer holds hints for writes that this node missed
+// before it started, or if a live member does not respond.
 func (s *DrainCheck) checkNoPendingHints(resp *pb.HintsResponse, uptime time.Duration) error {
 	self := s.view.Self()
 	for _, h := range resp.GetHints() {

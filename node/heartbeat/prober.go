@@ -46,8 +46,9 @@ type AccessList interface {
 	RecordFingerprint(from ring.NodeID, fingerprint uint64)
 }
 
-// RollbackDetector receives the persisted hybrid clock upper bounds that pings carry. It uses them
-// to detect that a node's disk was rolled back to an older state.
+// RollbackDetector detects that a node's disk was rolled back to an older state. Each node stores
+// an upper bound for its timestamps on disk (see clockguard.Guard) and sends that bound in pings.
+// The bound only grows, so a node that restarts with a lower one has been rolled back.
 type RollbackDetector interface {
 	RecordClockBound(from ring.NodeID, process, bound uint64) causal.HLC
 	OnClockReport(remembered causal.HLC)
@@ -114,9 +115,9 @@ func (p *Prober) HandlePing(from ring.NodeID, ping *pb.Ping) *pb.PingReply {
 	}
 }
 
-// Ping sends a ping and returns its outcome and round-trip time. The reply also carries the peer's
-// readiness, clock, access list fingerprint and archive progress, and evidence of a disk rollback,
-// all of which Ping records.
+// Ping sends a ping and returns its outcome and round-trip time. It also records the state in the
+// reply: the peer's readiness, clock, access list fingerprint and archive progress, and any
+// evidence of a disk rollback.
 func (p *Prober) Ping(ctx context.Context, id ring.NodeID) (membership.Outcome, time.Duration) {
 	addr, ok := p.view.PeerAddr(id)
 	if !ok {
@@ -204,8 +205,8 @@ func (p *Prober) BroadcastBackupProgress(ctx context.Context) {
 func (p *Prober) ProbeLive(ctx context.Context) { p.probeAll(ctx, p.view.LivePeers()) }
 
 // HasMajorityOfClockReadings reports whether a majority of the live peers have reported their
-// clocks. Until then a wrong clock goes undetected, and its timestamps would persist after it is
-// corrected.
+// clocks. Until then, this node cannot tell whether its own clock is wrong. Timestamps from a wrong
+// clock would stay in the data even after the clock is corrected.
 func (p *Prober) HasMajorityOfClockReadings() bool {
 	alive := len(slices.Collect(p.view.LivePeers()))
 	return alive == 0 || 2*p.skew.NumOffsets() > alive

@@ -23,7 +23,7 @@ import (
 	"github.com/starling-db/starling/node"
 )
 
-// responseGrace is the time after a request's deadline in which its response can still be sent.
+// responseGrace is the extra time for sending a response after the request's deadline has passed.
 const responseGrace = 5 * time.Second
 
 type api struct {
@@ -55,7 +55,7 @@ func (a *api) ServeHTTP(w http.ResponseWriter, httpRequest *http.Request) {
 	}
 }
 
-// serve sends a response, unless it returns an error.
+// serve handles the request. It either sends a response or returns an error for the caller to send.
 func (r *request) serve() (err error) {
 	if status, err := r.node.CheckOrigin(r.w, r.http); err != nil {
 		return newProblem(status, reasonForbidden, "%v", err)
@@ -99,8 +99,9 @@ func (r *request) serveUnrouted(segments []string) error {
 	return nil
 }
 
-// callerContext returns the context of r, which identifies its connection, with the headers that the
-// node expects as gRPC metadata.
+// callerContext returns the context for calls to the node. It derives from r's context, which
+// identifies the connection, and carries the Authorization and Traceparent headers as gRPC
+// metadata.
 func callerContext(r *http.Request) context.Context {
 	token, parent := r.Header["Authorization"], r.Header["Traceparent"]
 	if token == nil && parent == nil {

@@ -13,7 +13,8 @@ import (
 
 const (
 	maxBatchItems = 1000
-	// maxBatchBytes is small enough that the client sends a batch to the node as one call.
+	// maxBatchBytes limits the body of a batch request. It is small enough that the Go client
+	// passes the batch to the node in one call.
 	maxBatchBytes = 4 << 20
 )
 
@@ -37,7 +38,8 @@ type batchResultJSON struct {
 
 // readBatch decodes the items of a batch request and converts them with parse.
 func readBatch[J, T any](ctx context.Context, r *request, parse func(*J) (T, error)) ([]T, error) {
-	// The decoder skips the surplus elements of an array, so many tiny items cannot exhaust memory.
+	// Decode into a fixed-size array. The decoder skips the elements that do not fit, so many tiny
+	// items cannot exhaust memory. The extra element detects a batch that is too long.
 	var body struct {
 		Items [maxBatchItems + 1]*J `json:"items"`
 	}

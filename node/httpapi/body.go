@@ -48,8 +48,9 @@ func (r *request) readJSON(ctx context.Context, limit int64, v any) error {
 	return nil
 }
 
-// readBody reads a body of at most limit bytes before the deadline of ctx. For a large body, it first
-// reserves memory for the given number of copies, which the request holds until it ends.
+// readBody reads a body of at most limit bytes before the deadline of ctx. For a large body, it
+// first reserves memory for the given number of copies. The request holds that memory until it
+// ends.
 func (r *request) readBody(ctx context.Context, limit, copies int64) ([]byte, error) {
 	deadline, _ := ctx.Deadline()
 	body, err := nodehttp.ReadBody(r.w, r.http, deadline, limit, copies,
@@ -66,8 +67,8 @@ func (r *request) hasEmptyChunkedBody() bool {
 	return errors.Is(err, io.EOF)
 }
 
-// reserveBodyMemory reserves memory for a large body. It first checks the caller's permission on the
-// bucket, so that a user without one cannot hold the pool by stalling an upload.
+// reserveBodyMemory reserves memory for a large body. It first checks the caller's permission on
+// the bucket, so that an unauthorized user cannot tie up the memory pool by stalling an upload.
 func (r *request) reserveBodyMemory(ctx context.Context, size int64) error {
 	right := pb.Right_RIGHT_WRITE
 	switch r.route.pattern {

@@ -124,8 +124,9 @@ func (r *request) alterBucket(ctx context.Context) error {
 	return r.sendJSON(http.StatusOK, newBucketJSON(b))
 }
 
-// dropBucket requires a confirmation, because a client or proxy that cleans paths can turn the delete
-// of an item with the key ".." into this request.
+// dropBucket drops a bucket if the confirm parameter repeats its name. The confirmation prevents an
+// accident: a client or proxy that normalizes paths can turn "DELETE /v1/buckets/b/items/..", which
+// deletes the key "..", into this request.
 func (r *request) dropBucket(ctx context.Context) error {
 	if r.values.Get("confirm") != r.bucket {
 		return invalidf("dropping a bucket deletes all its items: repeat the bucket's name in the confirm parameter")

@@ -8,8 +8,9 @@ import (
 	"github.com/starling-db/starling/client"
 )
 
-// inCounterBucket and inMergeBucket restrict a handler to one conflict policy. Under another policy,
-// most calls would succeed but lack the guarantees of the data type.
+// inCounterBucket and inMergeBucket restrict a handler to buckets with the counter or the merge
+// conflict policy, respectively. Under another policy, most calls would succeed but lack the
+// guarantees of the data type.
 func inCounterBucket(next handler) handler { return withPolicy(client.ConflictCounter, next) }
 func inMergeBucket(next handler) handler   { return withPolicy(client.ConflictMerge, next) }
 
@@ -24,7 +25,8 @@ func withPolicy(want client.Conflict, next handler) handler {
 	}
 }
 
-// getCounter does not use Counter.Value, because a counter can exceed 64 bits.
+// getCounter sends a counter's value. It reads with Get instead of client.Counter.Value, because
+// the value can exceed 64 bits.
 func (r *request) getCounter(ctx context.Context) error {
 	result, err := r.client.Get(ctx, r.bucket, r.key, r.opts...)
 	if err != nil {
@@ -38,8 +40,8 @@ func (r *request) getCounter(ctx context.Context) error {
 	return r.sendJSON(http.StatusOK, object{"value": sum})
 }
 
-// addToCounter always passes a request ID, so that the client cannot coalesce the increments of
-// different callers.
+// addToCounter increments a counter. It always passes a request ID, which stops the shared Go
+// client from merging the increments of different HTTP callers into one call.
 func (r *request) addToCounter(ctx context.Context) error {
 	if r.requestID.IsZero() {
 		id, err := r.client.NewRequestID()

@@ -13,7 +13,8 @@ import (
 // versionFormat puts the timestamp first, so that the text of a newer version sorts later.
 const versionFormat = "%016x-%016x"
 
-// formatVersion returns the text of a dot, or "" for the zero dot. In quotes, it is an entity tag.
+// formatVersion returns the text of a dot, or "" for the zero dot. The version's ETag is this text
+// in double quotes.
 func formatVersion(d client.Dot) string {
 	if d == (client.Dot{}) {
 		return ""
@@ -25,7 +26,8 @@ func formatETag(d client.Dot) string { return `"` + formatVersion(d) + `"` }
 
 var etagSyntax = regexp.MustCompile(`^(W/)?"[^"]*"$`)
 
-// parseETag returns the dot of an entity tag. A weak or foreign tag yields a dot that no version has.
+// parseETag returns the dot that an ETag encodes. If the tag is weak (W/) or was not produced by
+// formatETag, it returns a dot that matches no version.
 func parseETag(tag string) (d client.Dot) {
 	if _, err := fmt.Sscanf(tag, `"`+versionFormat+`"`, &d.HLC, &d.Actor); err != nil || formatETag(d) != tag {
 		return client.Dot{Actor: math.MaxUint64, HLC: 1}

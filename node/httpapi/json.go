@@ -10,7 +10,8 @@ import (
 	"github.com/starling-db/starling/client"
 )
 
-// In JSON, a key or value appears in a field NAME if it is text, and otherwise in NAME_base64.
+// In JSON, a key or value has two alternative fields. Text goes in the plain field, such as
+// "value". Binary data goes in the field with the suffix _base64, such as "value_base64".
 
 // text is a byte slice that appears in JSON as a plain string. A nil text is an absent field.
 type text []byte
@@ -22,8 +23,8 @@ func (t *text) UnmarshalText(b []byte) error {
 	return nil
 }
 
-// textOrBinary returns b as exactly one of its results. Control characters count as binary, because
-// JSON would use six bytes for each.
+// textOrBinary returns (b, nil) if b is text, and (nil, b) if it is binary. Control characters
+// count as binary, because JSON would use six bytes for each.
 func textOrBinary(b []byte) (text, []byte) {
 	isControl := func(c byte) bool { return c < ' ' && c != '\n' && c != '\r' && c != '\t' }
 	switch {
@@ -35,7 +36,8 @@ func textOrBinary(b []byte) (text, []byte) {
 	return nil, b
 }
 
-// oneOf returns the content of the field name or name_base64, or nil if both are absent.
+// oneOf returns whichever of t and binary is set, or nil if neither is. They hold a JSON field and
+// its _base64 variant, so setting both is an error. name is the field's name.
 func oneOf(name string, t text, binary []byte) ([]byte, error) {
 	switch {
 	case t == nil:
@@ -138,7 +140,8 @@ func newExplainJSON(x *client.Explain) object {
 	}
 }
 
-// mapSlice never returns nil, so that an empty list appears in JSON as [].
+// mapSlice applies convert to each element of in. It never returns nil, so that an empty list
+// appears in JSON as [].
 func mapSlice[A, B any](in []A, convert func(A) B) []B {
 	out := make([]B, len(in))
 	for i, a := range in {

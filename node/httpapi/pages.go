@@ -38,7 +38,8 @@ func (r *request) queryPage(ctx context.Context) (page client.Page, err error) {
 	return page, err
 }
 
-// scan combines several of the node's pages, because there is at least one per ring partition.
+// scan sends one page of a bucket scan. The node returns at least one page per ring partition, even
+// an empty one, so scan combines several of those pages into one response.
 func (r *request) scan(ctx context.Context) error {
 	options := client.ScanOptions{
 		Resume: r.page.Resume, Limit: r.page.Limit, Prefix: r.page.Prefix, KeysOnly: r.keysOnly,
@@ -52,7 +53,9 @@ func (r *request) scan(ctx context.Context) error {
 		for _, item := range page.Items {
 			items, size = append(items, item), size+itemBytes(item.Key, item.Versions)
 		}
-		// A prefix scan can repeat its token, and a response with that token would make no progress.
+		// Respond after a quarter of the timeout, but only if the resume token has advanced. A
+		// prefix scan can return the token that it started with, and the client would then make no
+		// progress.
 		isDue := time.Since(start) > r.timeout/4 && !bytes.Equal(page.Resume, options.Resume)
 		if len(items) >= options.Limit || size >= scanResponseBytes || isDue {
 			if err := r.reservePageMemory(ctx, &r.bodyQuota, size); err != nil {
@@ -87,7 +90,8 @@ func (r *request) sendItems(items []client.Item, resume []byte) error {
 	}))
 }
 
-// sendPage sends list in the field name. resume is empty on the last page.
+// sendPage sends a JSON object that holds list under the given name. resume becomes the next page
+// token, and is empty on the last page.
 func (r *request) sendPage(name string, resume []byte, list any) error {
 	body := object{name: list}
 	if len(resume) > 0 {

@@ -18,14 +18,17 @@ import (
 )
 
 const (
-	// maxTimeout bounds the time for which a slow client can hold memory.
+	// maxTimeout is the maximum of the timeout parameter. It bounds how long a slow client can hold
+	// memory.
 	maxTimeout       = time.Minute
 	defaultPageItems = 1000
 	maxPageItems     = 10_000
-	// emptyContext is the text of the causal context that covers no versions. It differs from an absent
-	// context, so that a write after a 404 does not replace a value that was created in between.
+	// emptyContext is the text of the causal context that covers no versions. A read returns it
+	// with a 404. A write with this context keeps any value that was created after that read,
+	// whereas a write without a context would replace that value.
 	emptyContext = "none"
-	// newSession is the text of a session that has observed nothing.
+	// newSession is the Starling-Session header value of a session that has not read or written
+	// yet.
 	newSession = "new"
 	// noTTL is the parsed form of the TTL "none".
 	noTTL time.Duration = -1

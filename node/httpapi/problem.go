@@ -61,7 +61,8 @@ func invalidf(format string, args ...any) *problem {
 	return newProblem(http.StatusBadRequest, reasonInvalid, format, args...)
 }
 
-// defaultsByCode holds the HTTP status of each gRPC code, and the reason for errors that have none.
+// defaultsByCode maps each gRPC code to an HTTP status and a default reason. The default applies if
+// the error carries no reason.
 var defaultsByCode = map[codes.Code]struct {
 	status int
 	reason string
@@ -92,7 +93,8 @@ var statusByReason = map[string]int{
 	"IDEMPOTENCY_MISMATCH": http.StatusUnprocessableEntity,
 }
 
-// toProblem converts an error of this package, the client or the node.
+// toProblem converts err to a problem document. err may come from this package, the Go client or a
+// gRPC handler of the node.
 func toProblem(err error) *problem {
 	if p, ok := errors.AsType[*problem](err); ok {
 		return p

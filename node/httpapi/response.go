@@ -11,8 +11,8 @@ import (
 	"github.com/starling-db/starling/client"
 )
 
-// The send methods always return nil, so that a handler can end with one. They ignore write errors,
-// which cannot be reported to the client.
+// The send methods always return nil, so that a handler can end with, for example, "return
+// r.sendJSON(...)". They ignore write errors, which cannot be reported to the client.
 
 // writeHeader starts the response. Every response passes through it.
 func (r *request) writeHeader(status int, contentType string) {
@@ -60,7 +60,8 @@ func (r *request) setContext(c client.Context) {
 	r.w.Header().Set("Starling-Context", formatContext(c))
 }
 
-// setExplain sends a trace, if there is one, in a header, because the body may be a raw value.
+// setExplain puts the coordinator's trace x in a response header, unless x is nil. The trace cannot
+// go in the body, which may be a raw value.
 func (r *request) setExplain(x *client.Explain) {
 	if x != nil {
 		trace, _ := json.Marshal(newExplainJSON(x)) // strings and integers always encode

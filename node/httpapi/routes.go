@@ -16,7 +16,7 @@ const (
 	streamRoute           // has no overall deadline
 )
 
-// handler sends a response, unless it returns an error.
+// handler serves one route. It either sends a response or returns an error for the caller to send.
 type handler func(*request, context.Context) error
 
 type route struct {
@@ -25,8 +25,8 @@ type route struct {
 	segments []string
 	kind     routeKind
 	handle   handler
-	// accepts lists the supported query parameters and option headers, and "body" if the request has
-	// one. All others are rejected.
+	// accepts lists the supported query parameters and option headers. It includes "body" if the
+	// route takes a request body. A request that uses an unlisted one is rejected.
 	accepts []string
 }
 
@@ -125,7 +125,8 @@ const maxSegments = 8
 // splitPath returns the segments of a path as the client encoded them. http.ServeMux is unsuitable
 // for keys, because it cleans paths.
 func splitPath(u *url.URL) []string {
-	// EscapedPath ignores RawPath if it has unescaped special characters, and would then decode %2F.
+	// Prefer RawPath. If RawPath contains unescaped special characters, EscapedPath ignores it and
+	// re-encodes the decoded path, which turns a %2F in a key into a separator.
 	path := u.RawPath
 	if path == "" {
 		path = u.EscapedPath()

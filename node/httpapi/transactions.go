@@ -7,7 +7,8 @@ import (
 	"github.com/starling-db/starling/internal/txnjson"
 )
 
-// maxTransactionBytes fits the 4 MiB of a transaction's keys and values in base64.
+// maxTransactionBytes limits the request body of a transaction. The keys and values may total 4
+// MiB, which base64 expands to about 5.3 MiB.
 const maxTransactionBytes = 6 << 20
 
 type snapshotItemJSON struct {

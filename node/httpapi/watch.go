@@ -14,12 +14,12 @@ import (
 	"github.com/starling-db/starling/internal/workers"
 )
 
-// keepaliveInterval is the time between comments on an event stream. They keep proxies from closing
-// an idle stream, and detect clients that are gone.
+// keepaliveInterval is the time between keepalive lines on an event stream. These lines keep
+// proxies from closing an idle stream, and detect clients that are gone.
 const keepaliveInterval = 15 * time.Second
 
-// watch sends a bucket's change feed as server-sent events. An error is an ordinary response until the
-// feed has started, and a final event afterward.
+// watch sends a bucket's change feed as server-sent events. An error before the feed starts becomes
+// an ordinary error response. A later error is sent as the final event.
 func (r *request) watch(ctx context.Context) error {
 	options, err := r.watchOptions()
 	if err != nil {
@@ -39,7 +39,9 @@ func (r *request) watch(ctx context.Context) error {
 			r.writeHeader(http.StatusOK, "text/event-stream")
 			stream = &eventStream{request: r, lock: make(chan struct{}, 1)}
 			if options.Beginning {
-				// The scan omits deleted items, so the consumer must discard the items of an interrupted scan.
+				// The feed starts with a scan of the bucket, which does not report deletions. The
+				// consumer may hold since-deleted items from an interrupted scan, so tell it to
+				// discard them.
 				writeEvent(r.w, "reset", object{})
 			}
 			keepalive.Go(func() {
@@ -54,8 +56,8 @@ func (r *request) watch(ctx context.Context) error {
 	return nil
 }
 
-// watchOptions prefers Last-Event-ID to the since parameter, because an EventSource reconnects to its
-// original URL.
+// watchOptions parses the key prefix and the start of the feed. The Last-Event-ID header overrides
+// the since parameter, because a browser's EventSource reconnects with its original URL.
 func (r *request) watchOptions() (o client.WatchOptions, err error) {
 	o.Prefix = r.page.Prefix
 	switch since := cmp.Or(r.http.Header.Get("Last-Event-Id"), r.values.Get("since")); since {

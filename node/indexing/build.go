@@ -14,7 +14,8 @@ import (
 )
 
 const (
-	// maxConcurrentBuilds keeps one large bucket from delaying all other builds.
+	// maxConcurrentBuilds limits the index builds that run at once on a node. It is more than 1 so
+	// that one large bucket does not delay all other builds.
 	maxConcurrentBuilds = 2
 	// pollInterval is how often the builder checks unfinished work.
 	pollInterval = 250 * time.Millisecond
@@ -56,7 +57,8 @@ func (m *Manager) Run(ctx context.Context) {
 	}
 }
 
-// reapTasks removes the tasks and pauses that have ended.
+// reapTasks forgets the build tasks that have ended, and blocks a new build of their indexes for
+// resumeDelay. It also removes expired pauses.
 func (b *builder) reapTasks() {
 	for id, taskID := range b.running {
 		if t, err := b.Tasks.Get(taskID); err != nil || t.State != task.Running {
@@ -71,7 +73,8 @@ func (b *builder) reapTasks() {
 	}
 }
 
-// reconcile makes the set of local indexes equal to that in the cluster metadata, and starts builds.
+// reconcile adds and drops local indexes to match the cluster metadata. It starts builds for the
+// indexes that are incomplete.
 func (b *builder) reconcile(ctx context.Context) (err error) {
 	unlisted := b.Store.Progress()
 	for _, bucket := range b.Metadata.Snapshot().Buckets() {

@@ -65,8 +65,9 @@ func (m *Manager) DropIndex(ctx context.Context, req *pb.DropIndexRequest) (*pb.
 	return &pb.DropIndexResponse{}, nil
 }
 
-// ListIndexes returns a bucket's indexes with the build progress of the nodes. A node that does not
-// respond counts as unfinished unless it is down, because queries may depend on it.
+// ListIndexes returns a bucket's indexes with the build progress of the nodes. If a node does not
+// respond and is not known to be down, it is listed as still building, because queries may depend
+// on that node.
 func (m *Manager) ListIndexes(ctx context.Context, req *pb.ListIndexesRequest) (*pb.ListIndexesResponse, error) {
 	m.opts.Buckets.RefreshCoalesced(ctx) // another node may have just acknowledged a change
 	b, err := m.opts.Buckets.Bucket(ctx, req.GetBucket())
@@ -114,7 +115,8 @@ func (m *Manager) localProgress(bucket uint64) *pb.PeerReply {
 	return &pb.PeerReply{Body: &pb.PeerReply_IndexProgress{IndexProgress: reply}}
 }
 
-// RecordCandidate counts an item that a query has read, and whether it had the entry's term.
+// RecordCandidate counts an item that a query has read because an index entry pointed to it.
+// matched is false if the entry was stale: the item did not have the indexed value.
 func (m *Manager) RecordCandidate(matched bool) {
 	m.numCandidates.Add(1)
 	if !matched {

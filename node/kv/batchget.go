@@ -21,8 +21,8 @@ const (
 	// maxBatchReadBytes limits the total size of the items in a BatchGet response. It is half of
 	// the client package's maximum message size.
 	maxBatchReadBytes = 32 << 20
-	// initialItemBytesEstimate is the assumed item size until the first read completes. It allows
-	// eight concurrent reads at the start.
+	// initialItemBytesEstimate is the assumed item size until the first read completes. It is an
+	// eighth of maxBatchReadBytes, so eight reads can start at once.
 	initialItemBytesEstimate = 4 << 20
 )
 
@@ -55,7 +55,8 @@ func (s *Service) BatchGet(ctx context.Context, req *pb.BatchGetRequest) (*pb.Ba
 		}
 	}
 	budget.resetEstimate() // the remaining items may be the large ones
-	// readItem reports whether the item was too large to read in ctx.
+	// readItem reads key i. It returns true if the item is large and ctx forbids large reads (see
+	// admission.WithoutLargeReads).
 	readItem := func(ctx context.Context, i int) (tooLarge bool) {
 		get := &pb.GetRequest{Bucket: req.GetBucket(), Key: req.GetKeys()[i], Options: req.GetOptions()}
 		read(i, func() (*pb.GetResponse, error) {
@@ -78,8 +79,9 @@ func (s *Service) BatchGet(ctx context.Context, req *pb.BatchGetRequest) (*pb.Ba
 	return resp, nil
 }
 
-// getTogether reads the keys of req with Coordinator.GetBatch. It returns one entry per key, which
-// is nil if the key must be read like a single request. If any key is invalid, all entries are nil.
+// getTogether reads the keys of req with Coordinator.GetBatch. It returns one entry per key, in
+// order. A nil entry means that the caller must read that key with Get. If any key is invalid, all
+// entries are nil.
 func (s *Service) getTogether(ctx context.Context, req *pb.BatchGetRequest) []*pb.GetResponse {
 	keys, out := req.GetKeys(), make([]*pb.GetResponse, len(req.GetKeys()))
 	if len(keys) == 0 || req.GetOptions().GetExplain() {

@@ -85,8 +85,8 @@ func (s *Service) itemStatus(err error) *spb.Status {
 }
 
 // writeBatch executes the items of a BatchPut or BatchDelete. It passes the valid, ordinary writes
-// to Coordinator.PutBatch. All others, and those that PutBatch does not complete, are executed like
-// single requests, which also produces their errors.
+// to Coordinator.PutBatch. The other items, and any writes that PutBatch does not complete, take
+// the same path as a single Put or Delete. That path also reports the errors of invalid items.
 type writeBatch struct {
 	s *Service
 	// common holds the settings that all items share. It is nil if the request's bucket or options
@@ -95,7 +95,8 @@ type writeBatch struct {
 
 	writes  []coordinator.BatchWrite
 	indexes []int // parallel to writes: the position of each in the request
-	// wildcards lists the positions in writes whose causal context has yet to be read.
+	// wildcards holds indexes into writes. These writes replace all existing versions, so
+	// resolveWildcards must first read their causal contexts.
 	wildcards []int
 	outcomes  []writeOutcome // one per item of the request
 }
@@ -137,7 +138,9 @@ func (b *writeBatch) addPut(i int, item *pb.BatchPutItem) {
 	}
 }
 
-// add is addPut for any write. content holds the value and TTL, or marks a tombstone.
+// add queues the put or delete at index i of the request for PutBatch. It leaves an invalid write
+// to the single-item path. token is the causal context. content holds the value and TTL, or marks a
+// tombstone.
 func (b *writeBatch) add(i int, key *pb.ItemKey, token, requestID []byte, content causal.Write) {
 	if b.common == nil {
 		return
@@ -182,8 +185,8 @@ func (b *writeBatch) run(ctx context.Context) {
 	}
 }
 
-// readQuorum returns a number of owners that satisfies the request's or the bucket's read
-// consistency level, whichever owners they are.
+// readQuorum returns a count k such that any k owners satisfy the read consistency level. The level
+// is the request's R, or else the bucket's.
 func (b *writeBatch) readQuorum() int {
 	bucket, o := b.common.bucket, b.common.options
 	r, err := b.s.resolveRequestLevel("R", o.GetR(), bucket.R, bucket.N, o.GetDatacenter())
@@ -276,8 +279,10 @@ func (b *writeBatch) retry(
 		req.GetDelete().RequestId, req.GetDelete().Context = id, token
 	}
 	b.s.dispatchWrite(ctx, &w, req, func(resp *pb.PutResponse, err error) {
-		// PutBatch skips a client's retries, so the request itself is not repeated. The flag must
-		// remain if the version was replaced in the meantime and its expiration time is unknown.
+		// Repeated tells the client that it has sent this request before. Here the earlier attempt
+		// was this node's own (PutBatch skips client retries), so clear the flag. The exception is
+		// a version with a TTL that has since been replaced: its expiration time is unknown, so the
+		// flag must remain.
 		if err == nil && (w.TTL == 0 || resp.GetExpiresAtMs() != 0) {
 			resp.Repeated = false
 		}

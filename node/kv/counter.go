@@ -54,8 +54,12 @@ func (s *Service) parseIncrement(ctx context.Context, req *pb.IncrementRequest) 
 	return w, nil
 }
 
-// parseTally returns the tally of a request with the given ID. The store rejects the request once
-// its ID has left the retry window, so comparing the two IDs bounds the writer's lifetime.
+// parseTally returns the tally in req: one writer's running total for the counter. id is the
+// request ID.
+//
+// The writer's timestamp may be at most CounterWriterLifetime after the timestamp of id. The store
+// rejects request IDs that are older than the retry window, so this check limits how long a writer
+// can be used.
 func parseTally(req *pb.IncrementRequest, id causal.RequestID) (causal.Tally, error) {
 	if len(req.GetWriter()) == 0 && req.GetSequence() == 0 {
 		return causal.Tally{Writer: id, Sequence: 1, Total: req.GetTotal()}, nil

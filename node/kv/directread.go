@@ -73,7 +73,8 @@ func (s *Service) startDirectRead(ctx context.Context, req *pb.OwnRequest, done 
 func (s *Service) directReadReply(
 	req *pb.OwnRequest, policy causal.Policy, item causal.ItemKey, result coordinator.ReadReply,
 ) (*pb.OwnReply, error) {
-	// Equal digests imply equal ballots, so only the replica that returns the value must check for a lock.
+	// A transaction has locked the item. A digest-only read cannot see the lock, but one check
+	// suffices: replicas with equal digests have the same Paxos ballot, and so the same lock.
 	if result.State.Lock() != nil {
 		return nil, redirectToGet(coordinator.ErrTransactionConflict)
 	}

@@ -132,7 +132,8 @@ func (s *Service) CoordinateForwarded(ctx context.Context, m *pb.Forward) (_ *pb
 		return NewGuarantees(s).coordinateForwarded(ctx, guaranteed)
 	}
 	call, start := &admission.Call{Context: ctx, Forwarded: true}, time.Now()
-	// Finish before the sender's deadline, so that it receives the error with the write's progress.
+	// Finish before the forwarding node's deadline. That node then receives an error that says how
+	// far the write got, instead of timing out.
 	ctx, cancel := s.gate.WithRequestDeadline(call)
 	defer cancel()
 	select {
@@ -148,7 +149,8 @@ func (s *Service) CoordinateForwarded(ctx context.Context, m *pb.Forward) (_ *pb
 	reserve := func(item causal.ItemKey, group int) error {
 		return s.gate.ReserveForwarded(ctx, call, size, s.storedBytes(item, group))
 	}
-	// The adaptive limit must not shed an unlock because writes are waiting for that lock.
+	// Exempt transaction steps from the adaptive concurrency limit. Writes that wait for a lock
+	// could otherwise fill the limit and block the step that releases the lock.
 	short := size <= admission.MaxSmallValueBytes && m.GetTransactionStep() == nil
 	release, err := s.gate.ReserveCapacity(nil, size, short)
 	if err != nil {

@@ -24,9 +24,10 @@ type Guarantees struct {
 // NewGuarantees returns a Guarantees service that executes requests on s.
 func NewGuarantees(s *Service) *Guarantees { return &Guarantees{s: s} }
 
-// tokenContext passes a session token to the write handlers of Service, which record the write in
-// it. The token is found by a type assertion, so that other writes need not search their context.
-// The handlers must therefore pass the context to parseWrite without wrapping it.
+// tokenContext passes a session token to the write handlers of Service, which record each write in
+// the token. sessionTokenOf uses a type assertion instead of Context.Value, so that writes without
+// a token do not pay for a lookup. The handlers must therefore pass the context to parseWrite
+// without wrapping it.
 type tokenContext struct {
 	context.Context
 	token *sessiontoken.Token
@@ -78,8 +79,9 @@ func (g *Guarantees) Call(ctx context.Context, req *pb.GuaranteedRequest) (*pb.G
 	return resp, nil
 }
 
-// openToken validates a token and advances the clock to it. This node's writes then follow all
-// versions that the session has observed, and a value that the session saw expire stays expired.
+// openToken validates a session token and advances the clock to the token's latest timestamp. This
+// node's writes are then newer than every version that the session has observed. Also, a value
+// stays expired once the session has seen it expire.
 func (g *Guarantees) openToken(text string) (*sessiontoken.Token, error) {
 	token, err := sessiontoken.Parse(text)
 	if err == nil {
@@ -92,8 +94,9 @@ func (g *Guarantees) openToken(text string) (*sessiontoken.Token, error) {
 	return &token, g.s.clock.Observe(token.Latest())
 }
 
-// unknownBucketAge is the age at which a version in an unknown bucket is assumed to have been
-// dropped with its bucket. Until then, the bucket may be too new for this node to know.
+// unknownBucketAge applies when a session token lists a version in a bucket that this node does not
+// know. If the version is older than this, the bucket is assumed to have been dropped. Otherwise
+// the bucket may be so new that this node has not heard of it yet.
 const unknownBucketAge = 24 * time.Hour
 
 // LowWatermark implements sessiontoken.Watermarks.
@@ -123,8 +126,8 @@ func (g *Guarantees) get(ctx context.Context, req *pb.GetRequest, token *session
 	return g.s.getResponse(get.Policy, get.Item, &res, explain)
 }
 
-// forwardWithToken is like Service.forward. If token is not nil, it sends the token with the write
-// and replaces it with the coordinator's token.
+// forwardWithToken is like Service.forward. If token is not nil, the token is sent with the write,
+// and *token is overwritten with the updated token from the coordinator's reply.
 func (f forwarder) forwardWithToken(
 	ctx context.Context, to ring.NodeID, req *pb.Forward, timeout time.Duration, token *sessiontoken.Token,
 ) (*pb.ForwardReply, error) {

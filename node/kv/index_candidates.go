@@ -15,18 +15,21 @@ import (
 	"github.com/starling-db/starling/storage"
 )
 
-// Candidates are read in batches. The first is small, because the items' sizes are still unknown.
+// A candidate is an item that an index entry points to. The entry may be stale, so a query reads
+// each candidate to confirm the match. It reads them in batches, and starts with a small batch
+// because the item sizes are still unknown.
 const (
 	firstCandidateBatch = 8
 	maxCandidateBatch   = 256
 )
 
 const (
-	// A query requests extra entries, because some may be stale. Their number grows with the number of
-	// stale candidates, within these bounds.
+	// A query requests extra entries, because some may be stale. The number of extra entries grows
+	// with the number of stale candidates, within these bounds.
 	minOverfetch = 4
 	maxOverfetch = 2048
-	// maxStaleCandidates bounds the work of one call. The page ends with the batch that reaches it.
+	// maxStaleCandidates bounds the work of one call. Once this many candidates have failed to
+	// match, the page ends after the current batch.
 	maxStaleCandidates = 10_000
 )
 
@@ -75,7 +78,8 @@ func (q *indexQuery) readCandidates(ctx context.Context, entries [][]byte) (exam
 	return examined, nil
 }
 
-// readBatch examines entries in order, and stops before the first whose item does not fit.
+// readBatch reads the items that the index entries point to, and examines them in order. It stops
+// when the page is full, and returns the number of entries examined.
 func (q *indexQuery) readBatch(ctx context.Context, entries [][]byte) (examined int, err error) {
 	req := &pb.BatchGetRequest{Bucket: q.bucket.Name, Options: q.readOptions}
 	var terms [][]byte
@@ -110,8 +114,10 @@ func (q *indexQuery) readBatch(ctx context.Context, entries [][]byte) (examined 
 	return len(entries), nil
 }
 
-// examine adds item to the response if it has exactly the given term. Another term within the query's
-// bounds has its own entry. examine returns false if the item matches but does not fit.
+// examine adds item to the response if one of its versions has exactly the given term (the encoded
+// values of the indexed fields). A different term is no match even if it is within the query's
+// bounds, because that term has its own index entry. examine returns false if the item matches but
+// does not fit.
 func (q *indexQuery) examine(ctx context.Context, term []byte, item *pb.Item) bool {
 	size := proto.Size(item)
 	q.maxItemBytes = max(q.maxItemBytes, size)

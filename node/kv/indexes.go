@@ -28,8 +28,8 @@ var _ pb.IndexesServer = (*Indexes)(nil)
 // NewIndexes returns the Indexes service.
 func NewIndexes(s *Service, m *indexing.Manager) *Indexes { return &Indexes{Manager: m, kv: s} }
 
-// QueryIndex collects candidates from the owners' local indexes, and returns those that an ordinary
-// read confirms.
+// QueryIndex looks up matching keys in the owners' local indexes. Index entries may be stale, so it
+// then reads each item and returns only the items that still match.
 func (s *Indexes) QueryIndex(ctx context.Context, req *pb.QueryIndexRequest) (*pb.QueryIndexResponse, error) {
 	q := &indexQuery{Indexes: s}
 	if err := q.resolveIndex(ctx, req); err != nil {
@@ -39,7 +39,8 @@ func (s *Indexes) QueryIndex(ctx context.Context, req *pb.QueryIndexRequest) (*p
 	if !isIndexBuilding(err) {
 		return resp, err
 	}
-	// Owners give the same answer for an index whose drop this node has missed.
+	// Owners also report a dropped index as still building. This node may have missed the drop, so
+	// refresh the metadata and look up the index again.
 	s.kv.buckets.RefreshCoalesced(ctx)
 	latest := &indexQuery{Indexes: s}
 	if err := latest.resolveIndex(ctx, req); err != nil {
@@ -54,10 +55,13 @@ func (s *Indexes) QueryIndex(ctx context.Context, req *pb.QueryIndexRequest) (*p
 // indexQuery is the state of one QueryIndex call.
 type indexQuery struct {
 	*Indexes
-	bucket       *metadata.Bucket
-	index        *metadata.Index
-	entries      index.Range
-	fingerprint  []byte
+	bucket *metadata.Bucket
+	index  *metadata.Index
+	// entries is the range of index entries that remains to be read.
+	entries index.Range
+	// fingerprint ties page tokens to this query.
+	fingerprint []byte
+	// limit is the maximum number of items in the page. level is the read consistency level.
 	limit, level int
 	readOptions  *pb.ReadOptions
 
@@ -83,7 +87,8 @@ func (q *indexQuery) run(ctx context.Context, req *pb.QueryIndexRequest) (*pb.Qu
 	return &pb.QueryIndexResponse{Items: q.items, NextPageToken: token}, nil
 }
 
-// resolveIndex consults a majority before it reports an unknown index, which may be new.
+// resolveIndex sets q.bucket and q.index. An unknown index may have just been created, so
+// resolveIndex refreshes the metadata from a majority of nodes before it returns an error.
 func (q *indexQuery) resolveIndex(ctx context.Context, req *pb.QueryIndexRequest) (err error) {
 	for refreshed := false; ; refreshed = true {
 		if q.bucket, err = q.kv.buckets.Bucket(ctx, req.GetBucket()); err != nil {

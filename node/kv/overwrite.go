@@ -11,10 +11,10 @@ import (
 	"github.com/starling-db/starling/ring"
 )
 
-// readBeforeWrite reads the versions that a write without a causal context replaces. It reads at
-// quorum, so that it finds them even if the bucket's read consistency level (R) is lower. If no
-// quorum answers, it reads at the R of the request or the bucket, so that the write is as available
-// as a get followed by a put.
+// readBeforeWrite reads an item's current versions, for a write that must replace them but has no
+// causal context. It reads at quorum, so that it finds the versions even if the bucket's read
+// consistency level (R) is lower. If no quorum answers, it reads at the R of the request or the
+// bucket, so that the write is as available as a get followed by a put.
 func (s *Service) readBeforeWrite(ctx context.Context, w *write, o *pb.WriteOptions) (coordinator.GetResult, error) {
 	read := func(ctx context.Context, r int) (coordinator.GetResult, error) {
 		got, err := s.coordinator.PreReadWithToken(ctx, coordinator.GetRequest{

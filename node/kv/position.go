@@ -11,8 +11,8 @@ import (
 	"github.com/starling-db/starling/storage"
 )
 
-// The functions in this file build page tokens for in-process callers whose own protocol pages by
-// item key.
+// The functions in this file build page tokens from item keys. They serve in-process API front ends
+// whose clients resume from the last key received instead of from an opaque token.
 
 // ScanTokenAt returns the resume token of a scan that starts at the given position on the ring.
 func ScanTokenAt(bucketID uint64, start ring.Token) []byte {
@@ -25,8 +25,9 @@ func ScanTokenAfter(bucketID uint64, partitionKey, sortKey []byte) []byte {
 	return encodePageToken(scanFingerprint(bucketID), appendRangeKey(nil, bucketID, partitionKey, sortKey))
 }
 
-// IndexTokenAfter returns the page token with which a query of the range r continues after the item
-// with the given key and value. ok is false if that item's index entry would lie outside r.
+// IndexTokenAfter returns a page token for a query of the index range r. The token resumes the
+// query after the item with the given key and value. ok is false if that item has no index entry
+// within r.
 func IndexTokenAfter(
 	bucketID uint64, ix *metadata.Index, r index.Range, partitionKey, sortKey, value []byte,
 ) (token []byte, ok bool) {

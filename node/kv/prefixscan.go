@@ -18,16 +18,18 @@ import (
 	"github.com/starling-db/starling/storage"
 )
 
-// prefixScanHeartbeat is how long a prefix scan reads without a response before it sends one
-// anyway, so that the client does not time out and the caller's permission is checked again.
+// prefixScanHeartbeat is the interval after which a prefix scan sends a response even if no key has
+// matched. The response keeps the client from timing out, and sending it rechecks the caller's
+// permission.
 const prefixScanHeartbeat = 250 * time.Millisecond
 
 // prefixFilter is the state of a scan that returns only the partition keys with a prefix.
 //
-// The caller may have no permission on the other keys, so responses must not depend on them. A
-// resume token contains a key, and therefore points only at a matching item or at the end of a ring
-// partition. Matching items are regrouped, because a caller that chooses its start positions could
-// otherwise locate other keys by a binary search on the page boundaries.
+// The caller may have no permission on the other keys, so responses must reveal nothing about them.
+// A resume token contains a key, and therefore points only at a matching item or at the end of a
+// ring partition. Also, responses do not follow the boundaries of the unfiltered pages. Otherwise a
+// caller could vary its start position, watch the boundaries move, and locate the other keys by
+// binary search.
 type prefixFilter struct {
 	prefix []byte
 	// next is the response being assembled, and nextBytes is the size of its items. Between pages,
@@ -79,8 +81,8 @@ func (s *scan) sendMatches(
 }
 
 // filterPage adds the matching items of page to the next response, sends the responses that are
-// due, and returns the number of matches. Unless it fails, it releases the page's memory quota, but
-// not before the page's last response has been sent.
+// due, and returns the number of matches. On success, the page's memory quota is released after the
+// page's last response has been sent. On failure, the caller must release the quota.
 func (s *scan) filterPage(call *admission.Call, page coordinator.Page) (matched int, _ error) {
 	f := s.filter
 	sendLast := func() error {
@@ -95,7 +97,8 @@ func (s *scan) filterPage(call *admission.Call, page coordinator.Page) (matched 
 			continue
 		}
 		if len(f.next.Items) == scanPageItems || f.nextBytes > 0 && f.nextBytes+size > admission.LargeMessageBytes {
-			// The rest of the page still needs the quota, so only a slow reader releases it here.
+			// Keep the memory quota for the rest of the page. Release it early only if the client
+			// is too slow to accept this response.
 			timer := time.AfterFunc(admission.SlowReaderTimeout, call.Quota.Release)
 			err := s.stream.SendMsg(f.takeResponse())
 			timer.Stop()
@@ -137,9 +140,9 @@ func (s *scan) matchItem(stored coordinator.RangeItem, page *coordinator.Page) (
 	return items[0], size, nil
 }
 
-// redact removes the parts of a page read's error that can describe an item outside the prefix,
-// such as its size or the ring token of a corrupt record. A quorum error keeps its counts and its
-// list of failed nodes.
+// redact sanitizes the error of a page read. It removes details that could describe an item outside
+// the prefix, such as the item's size or the ring token of a corrupt record. A quorum error keeps
+// its counts and its list of failed nodes.
 func redact(err error) error {
 	if q, ok := errors.AsType[*coordinator.QuorumError](err); ok {
 		redacted := *q

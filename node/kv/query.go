@@ -29,12 +29,13 @@ const (
 	// targetResponseBytes is the response size at which a query stops reading and replies. Each
 	// replica reply holds at most admission.LargeMessageBytes bytes, or a single item.
 	targetResponseBytes = 2 << 20
-	// maxResponseBytes limits the encoded size of a response, unless it has a single item. It is
-	// below gRPC's default message limit of 4 MiB.
+	// maxResponseBytes limits the encoded size of a response, unless it has a single item. At 3.5
+	// MiB, it is below gRPC's default message limit of 4 MiB.
 	maxResponseBytes = 7 << 19
 	scanPageItems    = 500
 	// maxPageTokenBytes is the maximum size of a page token: a checksum, a ring token, a partition
-	// key and a sort key. Escaping may double the size of each key. An index query adds a term.
+	// key and a sort key. Escaping may double the size of each key. The token of an index query
+	// also holds a term (the encoded values of the indexed fields).
 	maxPageTokenBytes = fingerprintSize + 8 + 2*(2*storage.MaxSortKeyBytes+2) + index.MaxTermBytes
 	// maxQueryPages limits the pages that one query reads from the replicas when it finds few live
 	// items. At the limit, or when the deadline may not allow another page, the query returns the
@@ -315,7 +316,8 @@ func (s *scan) sendPartition(ctx context.Context) (more bool, err error) {
 			read.OverfetchItems = min(max(8*read.OverfetchItems, read.LimitItems), maxQueryLimit)
 		}
 		resumeAfter(&read, page.LastKey)
-		// The token falls in a different partition if this one was split during the scan.
+		// The partition may have been split during the scan. Route the next page by the last key
+		// read, which may now lie in a different partition.
 		read.Token = ring.Token(binary.BigEndian.Uint64(page.LastKey))
 	}
 }
@@ -380,9 +382,9 @@ func scanProgress(position []byte, page coordinator.Page) float64 {
 }
 
 // fingerprintSize is the size of a query fingerprint (a hash of the query's parameters) and of a
-// page token's checksum. A page token is a checksum of the fingerprint and a position, followed by
-// that position. A token that is corrupt or belongs to another query is therefore rejected instead
-// of skipping items.
+// page token's checksum. A page token consists of checksum(fingerprint, position) followed by the
+// position. A token that is corrupt or belongs to another query is therefore rejected instead of
+// skipping items.
 
 const fingerprintSize = 16
 

@@ -15,13 +15,16 @@ import (
 	"github.com/starling-db/starling/ring"
 )
 
-// registers runs the steps of transactions, and forwards them to owners as it does clients' writes.
+// registers implements transaction.Registers, through which a transaction reads and changes
+// linearizable items. It forwards each step to an owner of the item in the same way as a client's
+// conditional write.
 type registers struct{ s *Service }
 
 // NewRegisters returns the transaction.Registers of a node.
 func NewRegisters(s *Service) transaction.Registers { return registers{s} }
 
-// bucket looks up a bucket by ID. It asks other nodes about an unknown one.
+// bucket looks up a bucket by ID. If the ID is unknown, it fetches the metadata of other nodes and
+// looks again.
 func (r registers) bucket(ctx context.Context, id uint64) (*metadata.Bucket, error) {
 	b, ok := r.s.state.Snapshot().BucketByID(id)
 	if !ok {

@@ -27,8 +27,8 @@ const allOwnersTimeout = time.Second
 //
 // Unless the bucket is linearizable, it first tries to read from all owners, because missing a
 // write is harmful. In a last-write-wins bucket, Replace would destroy the missed write. In a
-// bucket with siblings, an undo task that resumes after an interruption would repeat its own missed
-// write and create a duplicate.
+// bucket with siblings, a resumed undo task could miss a write that it made before the
+// interruption, repeat that write, and create a duplicate.
 func (s *Service) ReadState(
 	ctx context.Context, b *metadata.Bucket, key causal.ItemKey,
 ) (causal.State, causal.HLC, error) {
@@ -52,10 +52,11 @@ func (s *Service) ReadState(
 	return got.State, got.AsOf, err
 }
 
-// Replace writes w so that it replaces the versions in read, a state returned by ReadState. It
-// ignores w.Context. A TTL of 0 means that the value never expires. In a linearizable bucket, the
-// write is a compare-and-set with the given fencing token. Replace returns the causal context of
-// the new version, or an empty context if the item has siblings.
+// Replace overwrites an item's versions with w. The read argument, which comes from ReadState,
+// lists the versions to overwrite. It ignores w.Context. A TTL of 0 means that the value never
+// expires. In a linearizable bucket, the write is a compare-and-set with the given fencing token.
+// Replace returns the causal context of the new version, or an empty context if the item has
+// siblings.
 func (s *Service) Replace(
 	ctx context.Context, b *metadata.Bucket, key causal.ItemKey, read causal.State, w causal.Write, fence causal.HLC,
 ) (causal.Past, error) {

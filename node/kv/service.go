@@ -124,9 +124,9 @@ func (s *Service) canEvictRequestIDs() bool {
 	return s.state.Snapshot().MembersSupport(metadata.FeatureBoundedHistory)
 }
 
-// reserveForStoredItem blocks until the request has a memory quota for the stored versions of an item,
-// if they need one. Writes and Paxos rounds transfer an item's whole state without asking for its
-// size first, so even a small request can use much memory.
+// reserveForStoredItem blocks until the request has a memory quota for the item's stored state.
+// Small items need no quota. Writes and Paxos rounds transfer an item's whole state without asking
+// for its size first, so even a small request can use much memory.
 func (s *Service) reserveForStoredItem(ctx context.Context, item causal.ItemKey, group int) error {
 	if size := s.storedBytes(item, group); size > admission.LargeMessageBytes {
 		return s.gate.ReserveMemory(ctx, size)
@@ -155,8 +155,8 @@ func (s *Service) getLinearizable(ctx context.Context, get coordinator.GetReques
 	return s.coordinator.GetLinearizable(ctx, get)
 }
 
-// runInlineIfSmall runs f, which builds a reply from size bytes of state. Large replies are built
-// on a worker, so that they do not delay other callbacks on the calling goroutine.
+// runInlineIfSmall runs f, a function that builds a reply from size bytes of state. If size is
+// large, f runs on a worker, so that it does not delay other callbacks on the calling goroutine.
 func (s *Service) runInlineIfSmall(size int, f func()) {
 	if size > admission.MaxSmallValueBytes {
 		s.workers.Go(f)

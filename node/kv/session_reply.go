@@ -39,8 +39,9 @@ func (s *session) enqueueReply(m *pb.SessionRequest, reply *pb.SessionReply) {
 	}
 	nodeBytes := &s.kv.queuedReplyBytes
 	sessionFull := out.size > smallReplyBytes && s.queuedBytes > 0 && s.queuedBytes+out.size > maxSessionReplyBytes
-	// The last quarter of the node's limit is reserved for sessions that hold at most an eighth of it.
-	// A session can thus queue a burst of replies, but one that stalls does not fail the others.
+	// A session that holds more than 1/8 of the node's limit may fill the node only to 3/4 of that
+	// limit. A session can thus queue a burst of replies, but a stalled session leaves memory for
+	// the other sessions.
 	nodeLimit := int64(s.kv.memory.SessionReplies)
 	if s.queuedBytes+out.size > int(nodeLimit/8) && out.size > smallReplyBytes {
 		nodeLimit -= nodeLimit / 4

@@ -18,6 +18,7 @@ import (
 )
 
 const (
+	// maxTokenBytes limits the size of an idempotency token.
 	maxTokenBytes       = 256
 	maxFingerprintBytes = 64
 )
@@ -62,8 +63,8 @@ func (t *Transactions) Transact(ctx context.Context, m *pb.TransactRequest) (*pb
 	return resp, nil
 }
 
-// hasCommitted looks up a token. Unlike a write, it does not enable transactions in the cluster, because
-// it needs no permission.
+// hasCommitted reports whether the transaction with the given record key has committed. This lookup
+// needs no permission, so, unlike a write, it must not enable transactions in the cluster.
 func (t *Transactions) hasCommitted(ctx context.Context, record [16]byte, fingerprint []byte) (bool, error) {
 	if _, ok := t.s.state.Snapshot().TransactionRecords(); !ok && t.s.buckets.RefreshCoalesced(ctx) {
 		if _, ok := t.s.state.Snapshot().TransactionRecords(); !ok {
@@ -85,7 +86,8 @@ func (t *Transactions) parseRequest(ctx context.Context, m *pb.TransactRequest) 
 	if req.ID, err = causal.ParseRequestID(id); err != nil {
 		return nil, invalidArgument("%s", rpcerr.TrimPackagePrefix(err))
 	}
-	// This orders the transaction after the client's earlier writes, and rejects an ID from the future.
+	// Advance the clock to the request ID's timestamp, so that the transaction is ordered after the
+	// client's earlier writes. Observe fails if the timestamp is too far in the future.
 	if err := t.s.clock.Observe(causal.NewHLC(req.ID.Millis(), 0)); err != nil {
 		return nil, err
 	}
@@ -126,7 +128,9 @@ func checkTransactLimits(m *pb.TransactRequest) error {
 	return nil
 }
 
-// recordKey derives the key of a transaction record. Each user has separate tokens and request IDs.
+// recordKey derives the key of a transaction record from the idempotency token, or from the request
+// ID if there is no token. The key also depends on the user, so that the tokens and IDs of
+// different users never collide.
 func recordKey(user string, token []byte, id causal.RequestID) [16]byte {
 	if len(token) > 0 {
 		id = causal.RequestID{}
@@ -135,8 +139,10 @@ func recordKey(user string, token []byte, id causal.RequestID) [16]byte {
 	return [16]byte(sum[:])
 }
 
+// fingerprint hashes a transaction's actions. The hash detects the reuse of an idempotency token
+// for a different transaction.
 func fingerprint(actions []*pb.TransactAction) []byte {
-	// A message that was decoded can be encoded.
+	// Marshal cannot fail, because the actions came from a valid protobuf message.
 	encoded, _ := proto.MarshalOptions{Deterministic: true}.Marshal(&pb.TransactRequest{Actions: actions})
 	sum := sha256.Sum256(encoded)
 	return sum[:16]
@@ -217,7 +223,8 @@ type itemID struct {
 	partition, sort string
 }
 
-// add checks that an item is linearizable and not in the set yet.
+// add adds an item to the set and returns a request for reading it. It fails if the bucket is not
+// linearizable or the item is already in the set.
 func (set *itemSet) add(ctx context.Context, bucket string, key *pb.ItemKey) (coordinator.GetRequest, error) {
 	get, err := set.s.parseGet(ctx, &pb.GetRequest{Bucket: bucket, Key: key})
 	id := itemID{get.Item.Bucket, string(get.Item.Partition), string(get.Item.Sort)}
@@ -237,7 +244,7 @@ func (set *itemSet) add(ctx context.Context, bucket string, key *pb.ItemKey) (co
 	return get, nil
 }
 
-// reserveMemory is Service.reserveForStoredItem for all items.
+// reserveMemory is like Service.reserveForStoredItem, but covers all items in the set.
 func (set *itemSet) reserveMemory(ctx context.Context) error {
 	if set.storedBytes <= admission.LargeMessageBytes {
 		return nil
@@ -249,7 +256,8 @@ func invalidArgument(format string, args ...any) error {
 	return rpcerr.Invalid(pb.Reason_REASON_INVALID_ARGUMENT, format, args...)
 }
 
-// atPosition names the element of a request that caused err.
+// atPosition prefixes the message of err with the request element that caused it, such as
+// "actions[2]".
 func atPosition(list string, i int, err error) error {
 	f := *rpcerr.From(err)
 	f.Message = fmt.Sprintf("%s[%d]: %s", list, i, f.Message)

@@ -16,8 +16,8 @@ const (
 	// maxWaitChangeDuration limits the duration of a WaitChange call, so that the caller's
 	// permissions are rechecked periodically.
 	maxWaitChangeDuration = time.Minute
-	// ownerPollInterval is how often an owner rereads an item that has waiters if no write
-	// notification arrives, in case its replica missed a write.
+	// ownerPollInterval is the poll interval on a node that owns the item. An owner also polls
+	// after each write to its replica, so the interval matters only if the replica misses a write.
 	ownerPollInterval = 10 * time.Second
 	// nonOwnerPollInterval is the poll interval on nodes that do not own the item and therefore
 	// receive no write notifications.

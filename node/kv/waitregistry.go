@@ -55,7 +55,7 @@ func (s *pollResult) dot() causal.Dot {
 }
 
 // await blocks until read returns a version other than known, and returns that result. It returns
-// nil if ctx ends first. It considers only reads that start after the call.
+// nil if ctx ends first. It ignores any read that was already in flight when await was called.
 func (w *WaitRegistry) await(
 	ctx context.Context, item causal.ItemKey, known causal.Dot, read func() (pollResult, error),
 ) (*pollResult, error) {
@@ -125,7 +125,7 @@ func (w *WaitRegistry) pollLoop(key itemMapKey, it *polledItem, read func() (pol
 
 // beginPoll returns the poll to run now. If there are no waiters, it removes the item and returns
 // nil. A waiter that registers after this call gets the following poll, because the current poll
-// may return an older version than the waiter already knows.
+// may return an older version than the one that the waiter has seen.
 func (w *WaitRegistry) beginPoll(key itemMapKey, it *polledItem) *poll {
 	w.mu.Lock()
 	defer w.mu.Unlock()

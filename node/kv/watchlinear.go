@@ -16,8 +16,8 @@ import (
 )
 
 const (
-	// maxConcurrentQuorumReads limits the concurrent quorum reads of a watch, whose values are all
-	// in memory at the same time.
+	// maxConcurrentQuorumReads limits the concurrent quorum reads of one watch, because their
+	// results are all in memory at the same time.
 	maxConcurrentQuorumReads = 16
 	// quorumReadRetryTimeout is how long a watch retries a failed quorum read, with
 	// quorumReadRetryDelay between attempts.
@@ -36,8 +36,9 @@ type archivedItem struct {
 // chosen and is sent unchanged. For any other proposal, the item's state from a quorum read is sent
 // instead.
 //
-// A locked state repeats the item's committed version. It must be sent, because it hides that version
-// in the log if both are from the same second.
+// When a transaction locks an item, the locked state repeats the item's committed version. That
+// state must be sent too: if the write and the lock fall in the same second, the log keeps only the
+// locked state.
 func (w *watcher) sendLinearizableChanges(items []archivedItem) error {
 	var chosen, undecided []archivedItem
 	for i, item := range items {
@@ -71,12 +72,14 @@ func (w *watcher) sendLinearizableChanges(items []archivedItem) error {
 	return nil
 }
 
-// hasClientWrite reports whether a linearizable state has a version other than a placeholder.
+// hasClientWrite reports whether s, the state of a linearizable item, holds a version that a client
+// wrote. A placeholder (see causal.Version.IsPlaceholder) does not count.
 func hasClientWrite(s causal.State) bool {
 	return len(s.Versions) > 0 && !s.Versions[0].IsPlaceholder()
 }
 
-// isRejectedCreation reports whether current is a placeholder that rejects the write of proposal.
+// isRejectedCreation reports whether proposal tried to create the item and was rejected. In that
+// case the current state is a placeholder that lists the proposal's request ID as rejected.
 func isRejectedCreation(proposal, current causal.State) bool {
 	return len(current.Versions) > 0 && current.Versions[0].IsPlaceholder() &&
 		slices.Contains(current.Versions[0].Paxos.RejectedIDs, proposal.Versions[0].RequestID)

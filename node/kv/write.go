@@ -33,7 +33,8 @@ type write struct {
 	// ttlUpdate.ReadState.
 	ttlUpdate *causal.TTLUpdate
 	options   *pb.WriteOptions
-	// mayHaveApplied is set if a batch has already attempted the write.
+	// mayHaveApplied is set if a batch has already attempted the write, which may therefore have
+	// taken effect.
 	mayHaveApplied bool
 	// sessionToken is nil unless the write has session guarantees.
 	sessionToken *sessiontoken.Token
@@ -335,7 +336,8 @@ func (s *Service) dispatchWrite(
 	})
 }
 
-// asOutcomeUnknown converts the rejection of a write that an earlier attempt may have applied.
+// asOutcomeUnknown converts err, the rejection of a retry, to OUTCOME_UNKNOWN, because the earlier
+// attempt may have applied the write.
 func asOutcomeUnknown(err error) error {
 	f := rpcerr.From(err)
 	return &rpcerr.Fault{

@@ -114,7 +114,8 @@ func (p *Peers) ConvertStaleEpochError(id ring.NodeID, err error) error {
 
 // RequireSameEpoch returns an error unless reqEpoch, the sender's ring epoch, equals the current
 // one. It is called for requests that use partition numbers or assume an unchanged ring: watermark
-// rounds, anti-entropy sessions and watermark reports. Their senders repeat them at the new epoch.
+// rounds, anti-entropy sessions and watermark reports. The sender retries a rejected request at the
+// new epoch.
 func (p *Peers) RequireSameEpoch(current *ring.Epoch, reqEpoch uint64) error {
 	switch {
 	case reqEpoch > current.Number:

@@ -173,7 +173,8 @@ func (p *Peers) ClassifyOutcome(err error, req *pb.PeerRequest, elapsed time.Dur
 // RecordReply records that node id has just replied.
 func (p *Peers) RecordReply(id ring.NodeID) { p.recordReplyAt(id, p.now()) }
 
-// replyTimeResolution is the precision of lastReplyTimes. Storing every reply's time would allocate.
+// replyTimeResolution is the precision of lastReplyTimes. Each update of that map allocates, so
+// replies within this time of the last recorded one are skipped.
 const replyTimeResolution = 5 * time.Millisecond
 
 func (p *Peers) recordReplyAt(id ring.NodeID, t time.Time) {

@@ -13,11 +13,11 @@ import (
 )
 
 const (
-	// readsPerWorker is the number of a batch's reads that run sequentially. Spreading a batch over
-	// several workers lets their disk reads overlap.
+	// readsPerWorker is how many items of a batch one worker reads. Spreading a batch over several
+	// workers lets their disk reads overlap.
 	readsPerWorker = 64
-	// maxBatchReadBytes bounds the states that a batch reads. They are not charged to the memory
-	// quota until the batch returns.
+	// maxBatchReadBytes bounds the total size of the item states that one batch reads. The bound is
+	// needed because the states are charged to the memory quota only after the batch returns.
 	maxBatchReadBytes = 4 << 20
 )
 

@@ -22,7 +22,8 @@ func (p *Replicas) SupportsBatches() bool {
 	return p.cluster.Snapshot().MembersSupport(metadata.FeatureBatches)
 }
 
-// CreateVersions implements coordinator.BatchReplicas. The epoch checks are those of CreateVersion.
+// CreateVersions implements coordinator.BatchReplicas. It checks the ring epoch in the same way as
+// CreateVersion.
 func (r *replica) CreateVersions(
 	ctx context.Context, scope coordinator.BatchScope, writes []coordinator.BatchWrite,
 ) (coordinator.CreatedBatch, error) {
@@ -72,8 +73,9 @@ func (r *replica) CreateVersions(
 	return coordinator.CreatedBatch{States: states, NotifyWhenDurable: notify}, nil
 }
 
-// isComplete reports whether the local replica of a token counts toward read quorums and is not
-// missing items. It must be called before the data is read.
+// isComplete reports whether the local replica at a ring token counts toward read quorums and is
+// not missing items. Call it before reading the data, because the replica could become complete
+// between the read and a later call.
 func (r *replica) isComplete(epoch *ring.Epoch, group int, token uint64) bool {
 	return !r.store.WatermarksFor(group, token).Rebuilding &&
 		!r.MayBeIncomplete(epoch, epoch.PartitionOf(ring.Token(token)), group)
@@ -150,7 +152,7 @@ func encodeStates(states []*coordinator.BatchState) {
 }
 
 // ServeWriteBatch merges the states of a WriteBatch request, with one storage batch and one fsync.
-// Each state passes the checks of a single write.
+// Each state is validated in the same way as a single write.
 func (s *Service) ServeWriteBatch(from transport.Peer, req *transport.Request) {
 	m, epoch := req.Message.GetWriteBatch(), s.cluster.Epoch()
 	if err := checkBatchLengths(len(m.GetStates()), len(m.GetPartitionKeys()), len(m.GetSortKeys()),

@@ -32,8 +32,8 @@ func (r *Replicas) ReadIndex(
 	}, err
 }
 
-// ServeReadIndex reads a page of a local index. The read covers all partitions, so any difference
-// between the ring epochs invalidates it.
+// ServeReadIndex reads a page of a local index. The read covers all partitions, so it fails unless
+// the sender and this node are at the same ring epoch.
 func (s *Service) ServeReadIndex(ctx context.Context, _ ring.NodeID, req *pb.PeerRequest) (*pb.PeerReply, error) {
 	m, epoch := req.GetReadIndex(), s.cluster.Epoch()
 	if err := s.peers.RequireSameEpoch(epoch, req.GetEpoch()); err != nil {
@@ -59,8 +59,9 @@ func (s *Service) ServeReadIndex(ctx context.Context, _ ring.NodeID, req *pb.Pee
 	return &pb.PeerReply{Body: &pb.PeerReply_ReadIndex{ReadIndex: reply}}, nil
 }
 
-// indexCoverage returns a reply that lists the partitions in which this node may lack items. It must
-// precede the read of the entries, because a repair could finish in between.
+// indexCoverage returns a reply that lists the partitions in which this node may lack items. Call
+// it before reading the index entries. Otherwise a repair could finish after the read, and
+// incomplete entries would be reported as complete.
 func (r *replica) indexCoverage(epoch *ring.Epoch, bucket uint64, group int) (*pb.ReadIndexReply, error) {
 	reply := new(pb.ReadIndexReply)
 	for p := range epoch.Partitions() {

@@ -104,9 +104,11 @@ func (r *replica) CreateVersion(
 	}, nil
 }
 
-// raiseClockBound reports whether a write that failed with *err should be repeated, because the
-// clock was at its durable bound and the bound has now been raised. That typically happens on the
-// first write after an idle period. If the bound cannot be raised, it replaces *err.
+// raiseClockBound reports whether the caller should retry a write that failed with *err.
+//
+// The clock issues timestamps only up to a bound that is stored on disk (see package clockguard).
+// The first write after an idle period typically hits that bound. In that case raiseClockBound
+// raises the bound and returns true. If raising fails, it stores the new error in *err.
 func (r *replica) raiseClockBound(ctx context.Context, err *error) bool {
 	bound, ok := errors.AsType[*causal.BoundError](*err)
 	if ok {

@@ -83,8 +83,8 @@ func (p *Replicas) Write(ctx context.Context, id ring.NodeID, req coordinator.Wr
 	})
 }
 
-// writeAfterEncoding encodes a large state on a worker and then writes it. The calling goroutine
-// may have other replies to deliver.
+// writeAfterEncoding encodes a large state on a worker and then writes it. Encoding inline would
+// delay any other replies that the calling goroutine has to deliver.
 func (p *Replicas) writeAfterEncoding(
 	ctx context.Context, id ring.NodeID, req coordinator.WriteRequest, done func(error),
 ) {

@@ -18,8 +18,8 @@ import (
 	"github.com/starling-db/starling/ring"
 )
 
-// Service serves the local replica to remote coordinators. The caller must check that the node is
-// ready to serve peers, except before ServeRead and ServeCachedRead, which check that themselves.
+// Service serves the local replica to remote coordinators. ServeRead and ServeCachedRead check that
+// the node is ready to serve peers. For all other methods, the caller must make that check.
 type Service struct{ *Replicas }
 
 // NewService returns a Service for the local replica of r.

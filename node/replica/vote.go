@@ -98,9 +98,9 @@ func decodeBallot(b *pb.Ballot) causal.Ballot {
 // durable and the epoch has been rechecked. from identifies the proposing process, and is 0 for
 // this one.
 //
-// If this node is the proposer, vote records the proposed value in the current segment of the
-// backup log before it returns, even if the local replica rejects the proposal. Other owners may
-// still accept the proposal, and they rely on the proposer to back it up.
+// If this node is the proposer, runPaxosRequest records the proposed value in the current segment
+// of the backup log before it returns, even if the local replica rejects the proposal. Other owners
+// may still accept the proposal, and they rely on the proposer to back it up.
 func (r *replica) runPaxosRequest(
 	ctx context.Context, from uint64, req *coordinator.VoteRequest, done func(paxosReply, error),
 ) {

@@ -117,7 +117,8 @@ func (a *Access) LookUpAccessKey(id string) (auth.AccessKey, error) {
 // TokenID returns the ID of a token, or "" if this cluster did not issue it.
 func (a *Access) TokenID(token string) string { return a.manager.TokenID(token, a.opts.Now()) }
 
-// RunRevocationExpiry drops the revocations of expired tokens until ctx is canceled.
+// RunRevocationExpiry periodically removes expired tokens from the revocation list, until ctx is
+// canceled.
 func (a *Access) RunRevocationExpiry(ctx context.Context) {
 	for workers.Sleep(ctx, revocationExpiryInterval) {
 		if a.opts.Status.NotReadyReason() != "" { // the clock may be wrong

@@ -92,8 +92,9 @@ func (k *Keys) ActivateSharedKeys(ctx context.Context, gossip Gossip) error {
 	missing, unshared := k.memberWithoutKeys()
 	keys, now := k.access.manager.Keys(), k.opts.Now()
 	since, last, save := k.sharing.record(unshared, now)
-	// Other nodes learn only after a delay that a member lacks the keys, and keep encrypting and
-	// signing with the shared keys until then. This node does the same for that period.
+	// When a member lacks the keys, other nodes take up to PropagationDelay to find out. Until then
+	// they keep encrypting and signing with the shared keys. This node does the same for that
+	// period.
 	seal := !unshared || now.Sub(since) < keyring.PropagationDelay
 	gossip.UseKeys(keys, membership.KeyPolicy{
 		Encrypt: seal, Distribute: k.opts.PeersAuthenticated, AllNodesShareKeys: !unshared, LastUnsharedKeyTime: last,
@@ -132,8 +133,8 @@ func (s *keySharing) record(unshared bool, now time.Time) (since, last time.Time
 	return s.keysMissingSince, s.keysLastMissingAt, save
 }
 
-// memberWithoutKeys returns the name of a member that is not known to share the keys, or "".
-// unshared is true if some member is known not to share them.
+// memberWithoutKeys returns the name of a member that may lack the shared keys, or "" if all
+// members are known to have them. unshared is true only if some member definitely lacks them.
 func (k *Keys) memberWithoutKeys() (missing string, unshared bool) {
 	if !k.opts.PeersAuthenticated {
 		return k.opts.Config.Name, true
@@ -151,9 +152,9 @@ func (k *Keys) memberWithoutKeys() (missing string, unshared bool) {
 	return missing, unshared
 }
 
-// shouldCreateFirstKey reports whether this node should create the cluster's first shared key. It
-// must be the live member with the lowest ID. It must also be ready, which implies that its clock
-// has been verified.
+// shouldCreateFirstKey reports whether this node should create the cluster's first shared key. The
+// node must be the live member with the lowest ID. It must also be ready, which implies that its
+// clock has been verified.
 func (k *Keys) shouldCreateFirstKey() bool {
 	self := k.opts.View.Self()
 	if !k.opts.View.Snapshot().IsMember(self) || k.opts.Status.NotReadyReason() != "" {

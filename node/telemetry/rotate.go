@@ -10,8 +10,9 @@ import (
 	"syscall"
 )
 
-// rotatingFile is a size-rotated log file. Before it exceeds maxBytes, it is renamed to FILE.1,
-// FILE.1 to FILE.2, and so on, replacing the oldest. Only one goroutine may write to it.
+// rotatingFile is a size-rotated log file. When a write would grow FILE beyond maxBytes, FILE
+// becomes FILE.1, the old FILE.1 becomes FILE.2, and so on. The oldest backup is overwritten. Only
+// one goroutine may write to it.
 type rotatingFile struct {
 	path       string
 	maxBytes   int64

@@ -65,8 +65,9 @@ func (s *statsCollector) Collect(ch chan<- prometheus.Metric) {
 	}
 }
 
-// collectStruct sends a metric for each field of a struct. It skips samples already in seen,
-// because a duplicate, such as from two nodes with the same name, would fail the whole scrape.
+// collectStruct sends a metric for each field of a struct. It skips samples that are already in
+// seen, because a duplicate would fail the whole scrape. Duplicates occur, for example, when two
+// nodes have the same name.
 func (s *statsCollector) collectStruct(ch chan<- prometheus.Metric, stats reflect.Value, seen map[string]bool) {
 	var labels []string
 	for f, v := range stats.Fields() {

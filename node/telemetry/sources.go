@@ -59,7 +59,8 @@ type Info struct {
 	Name    string `label:"name"`
 	Version string `label:"version"`
 	Zone    string `label:"zone"`
-	One     int    `metric:"node_info" help:"Always 1. The labels identify this node."`
+	// One is always 1. Only the labels carry information.
+	One int `metric:"node_info" help:"Always 1. The labels identify this node."`
 }
 
 // Node holds node-wide metrics.
@@ -123,6 +124,7 @@ type Repairs struct {
 
 // Watermark describes the low watermark of one partition in one replication group.
 type Watermark struct {
+	// N is the replication group.
 	N         string        `label:"n"`
 	Partition string        `label:"partition"`
 	Age       time.Duration `metric:"watermark_age_seconds" help:"Repair lag of a partition, measured as the age of its low watermark. The low watermark is the timestamp up to which all replicas are known to be in sync."`

@@ -53,7 +53,8 @@ type RequestTotals struct {
 	// Failures counts the requests in Latency that were rejected or failed. An unmet write condition
 	// is not a failure.
 	Failures uint64
-	// shed counts load shedding, and overloaded counts the OVERLOADED results of all operations.
+	// shed counts the requests that load shedding rejected. overloaded counts the requests of any
+	// operation whose recorded result is OVERLOADED.
 	shed, overloaded uint64
 }
 
@@ -72,9 +73,9 @@ func (t RequestTotals) Since(before RequestTotals) RequestTotals {
 // therefore in neither Latency nor Failures. Other shed requests have the result OVERLOADED.
 func (t RequestTotals) EarlyRejections() uint64 { return t.shed - min(t.shed, t.overloaded) }
 
-// RequestTotals returns the client requests since the node started. It omits digest requests, which
-// would count a client-coordinated read once per replica, and watches and long polls, which wait
-// for changes and therefore have no meaningful latency.
+// RequestTotals returns the client requests since the node started. It omits digest requests,
+// because a client-coordinated read would otherwise count once per replica. It also omits watches
+// and long polls, because they wait for changes and so have no meaningful latency.
 func (m *Metrics) RequestTotals() (t RequestTotals) {
 	counted := func(d *dto.Metric) bool { return !hasLabel(d, "verb", "digest", "watch", "wait_change") }
 	forEachMetric(m.shedRequests, func(d *dto.Metric) { t.shed = uint64(d.GetCounter().GetValue()) })

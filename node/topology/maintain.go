@@ -23,8 +23,9 @@ const (
 	// nodes once every 1+rank*ticksPerRank ticks of RingCheckInterval. rank is its zero-based index
 	// among the live members.
 	ticksPerRank = 10
-	// reproposeAfterTicks is how many ticks of RingCheckInterval an epoch that this node accepted
-	// in Paxos may remain undecided before the node proposes that epoch itself.
+	// reproposeAfterTicks handles a Paxos proposer that fails midway. If this node has accepted an
+	// epoch that is still undecided after this many ticks of RingCheckInterval, the node proposes
+	// that epoch itself.
 	reproposeAfterTicks = 10
 	// An automatic join starts once no new node has appeared for joinQuietPeriod, so that nodes
 	// started together join in one rebalance. It is delayed by at most maxJoinDelay.
@@ -33,8 +34,8 @@ const (
 
 // maintainRing runs for the duration of one epoch. It commits a rebalance once that is safe, adds
 // auto-joining nodes, and finishes abandoned proposals. The first live member does most of this
-// work. The others act less often in case it is stuck, which is safe because Paxos resolves
-// competing proposals.
+// work. The other members also try, less often, in case the first is stuck. That is safe because
+// Paxos resolves competing proposals.
 func (m *Manager) maintainRing(ctx context.Context, e *ring.Epoch, quorums []ring.Quorums) {
 	tracker := transfer.NewTracker(e, quorums)
 	pendingTicks := 0

@@ -74,9 +74,9 @@ func (m *Manager) Run(ctx context.Context) error {
 	return nil
 }
 
-// runEpoch runs streaming, cleanup and ring maintenance for snap until their inputs change. It
-// returns an error only if the node must stop because it has left the cluster or was marked as lost
-// (see retire).
+// runEpoch runs streaming, cleanup and ring maintenance for snap until the metadata changes in a
+// way that affects them (see awaitChange). It returns an error only if the node must stop because
+// it has left the cluster or was marked as lost (see retire).
 func (m *Manager) runEpoch(ctx context.Context, snap *metadata.Snapshot) (stopErr error) {
 	ctx, cancel := context.WithCancel(ctx)
 	e, quorums, lost := snap.Epoch, snap.DistinctQuorums(), snap.LostNodes()

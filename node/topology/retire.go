@@ -19,10 +19,10 @@ var errMarkedLost = errors.New(
 		"Keep its data directory if you may need the data. " +
 		"To join again, start the node with a new, empty data directory")
 
-// retireIfRemoved runs on a node that is not an active member. If the node is a former member,
-// it waits until it has handed off its data and then returns ErrDeparted, which stops the node.
-// Other loops do the handoff: they deliver all hints to the current owners, and drop a range once
-// all its owners have a complete copy.
+// retireIfRemoved runs on a node that is not an active member. On a former member, it waits until
+// the node's data has been handed off, and then returns ErrDeparted, which stops the node. Other
+// loops do the handoff: they deliver all hints to the current owners, and drop a range once all its
+// owners have a complete copy.
 //
 // A node that was never a member keeps running, because it may still be asked to join. So does a
 // node whose join was aborted, which hands off the data that it received meanwhile. A node that is
@@ -70,7 +70,8 @@ func (m *Manager) DescribePendingHandoff(e *ring.Epoch, quorums []ring.Quorums) 
 }
 
 // announceDeparture records that the handoff is complete and sends the metadata to the live peers.
-// It reports whether at least one stored it, which is enough for it to propagate.
+// It reports whether at least one peer stored the metadata, which is enough for the update to reach
+// the whole cluster.
 func (m *Manager) announceDeparture(ctx context.Context) bool {
 	if err := m.opts.Metadata.MarkHandoffComplete(ctx); err != nil {
 		m.opts.Logger.Warn("failed to record that the node has left the cluster", "error", err)

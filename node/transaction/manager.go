@@ -1,11 +1,13 @@
 // Package transaction implements atomic writes and snapshot reads across linearizable items.
 //
-// The protocol is two-phase commit. Locks are stored in the items, and the decision in one more
-// linearizable item, the transaction record. Every step is an ordinary CASPaxos change, so any node
-// can coordinate a transaction or finish it for another node. Timeouts affect only progress.
+// The protocol is two-phase commit. Each lock is stored in the item that it locks, together with
+// the pending write. The decision to commit or abort is stored in a separate linearizable item, the
+// transaction record. Every step is an ordinary CASPaxos change, so any node can coordinate a
+// transaction or finish it for another node. Timeouts affect only liveness, never safety.
 //
-// Invariant: an attempt that no record names has aborted, or has been applied to all its items. See
-// docs/internals/transactions.md.
+// An attempt is one run of the protocol; after a conflict, a transaction makes a new attempt.
+// Invariant: if no record refers to an attempt, then that attempt has either aborted or been
+// applied to all its items. See docs/internals/transactions.md.
 package transaction
 
 import (
@@ -27,21 +29,25 @@ import (
 )
 
 const (
-	// MaxItems and MaxBytes limit a transaction or snapshot.
+	// MaxItems limits the number of items in a transaction or snapshot. MaxBytes limits the total
+	// size of their keys and values.
 	MaxItems = 100
 	MaxBytes = 4 << 20
 
-	// attemptDeadline is the age at which a blocked request aborts a pending attempt.
+	// attemptDeadline is the age at which a pending attempt becomes overdue. A request that is
+	// blocked by an overdue attempt aborts that attempt.
 	attemptDeadline = 3 * time.Second
-	// abandonedAge is the age at which recovery aborts a pending attempt that blocks no request.
+	// abandonedAge is the age at which background recovery aborts a pending attempt, even if no
+	// request is waiting for its locks.
 	abandonedAge = 15 * time.Second
-	// recordRetention is how long a finished record deduplicates requests.
+	// recordRetention is how long a finished record is kept, so that retries are recognized.
 	recordRetention = 10 * time.Minute
-	// cleanupTimeout limits the work that follows an attempt's decision.
+	// cleanupTimeout limits the cleanup after an attempt commits or aborts: unlocking the items and
+	// updating the record.
 	cleanupTimeout = 10 * time.Second
-	// maxCleanupWait limits how long a request waits for that work.
+	// maxCleanupWait limits how long a request waits for the cleanup.
 	maxCleanupWait = time.Second
-	// maxCleanups limits the attempts whose cleanup is in flight. Recovery handles any others.
+	// maxCleanups limits concurrent cleanups. Beyond it, attempts are left to background recovery.
 	maxCleanups = 4096
 )
 
@@ -50,7 +56,8 @@ var conflictBackoff = backoff.Policy{Min: 4 * time.Millisecond, Max: 250 * time.
 
 // Registers accesses linearizable items anywhere in the cluster, without resolving their locks.
 type Registers interface {
-	// Read is coordinator.Coordinator.GetChosenState.
+	// Read returns the item's committed state, including any lock. See
+	// coordinator.Coordinator.GetChosenState.
 	Read(context.Context, causal.ItemKey) (causal.State, error)
 	// Change commits a change through an owner of the item. After an error, the change may still take
 	// effect.
@@ -61,6 +68,7 @@ type Registers interface {
 
 // ChangeResult is the outcome of Registers.Change.
 type ChangeResult struct {
+	// Refusal is the reason why the change was rejected, or coordinator.NotRefused.
 	Refusal coordinator.Refusal
 	// Blocker identifies the other attempt's lock if Refusal is coordinator.Locked.
 	Blocker *causal.Lock
@@ -99,7 +107,8 @@ type Options struct {
 type Manager struct {
 	o Options
 
-	mu          sync.Mutex // orders the start of a cleanup with stop
+	mu sync.Mutex // orders the start of a cleanup with stop
+	// lifetime is the parent context of all cleanups. stop cancels it.
 	lifetime    context.Context
 	stop        context.CancelFunc
 	cleanups    sync.WaitGroup
@@ -142,8 +151,12 @@ func forEach(n int, f func(i int) error) error {
 	return errors.Join(errs...)
 }
 
-// cleanUp runs f independently of the request, so that a canceled request leaves no locks. It returns
-// when f returns or calls proceed, when ctx ends, or after maxCleanupWait. Failures are left to recovery.
+// cleanUp runs the cleanup function f in the background. f outlives ctx, so that a canceled request
+// leaves no locks behind. If f fails or too many cleanups are running, background recovery does the
+// work later.
+//
+// cleanUp waits until f returns or calls proceed, but no longer than maxCleanupWait or the end of
+// ctx.
 func (m *Manager) cleanUp(ctx context.Context, f func(ctx context.Context, proceed func()) error) {
 	if !m.admitCleanup() {
 		return

@@ -13,6 +13,8 @@ import (
 	pb "github.com/starling-db/starling/proto/starling/v1"
 )
 
+// The phases of a transaction record. A pending attempt becomes aborted or committed. A committed
+// attempt becomes done once its writes have been applied to all items.
 const (
 	aborted   = pb.TransactionRecord_PHASE_ABORTED
 	pending   = pb.TransactionRecord_PHASE_PENDING
@@ -20,15 +22,15 @@ const (
 	done      = pb.TransactionRecord_PHASE_DONE
 )
 
-// record is one immutable state of a transaction record. An absent record has only a key, and its
-// phase is aborted.
+// record is one immutable state of a transaction record. If the record does not exist, only key is
+// set, and GetPhase returns aborted.
 type record struct {
 	*pb.TransactionRecord
 	key     [16]byte
 	encoded []byte
 }
 
-// decodeRecord decodes the state of a record's item.
+// decodeRecord decodes a transaction record from s, the state of the item that stores it.
 func decodeRecord(key [16]byte, s causal.State) (record, error) {
 	if !s.Live() {
 		return record{key: key}, nil
@@ -55,7 +57,8 @@ func age(attempt causal.RequestID, now causal.HLC) time.Duration {
 	return time.Duration(now.Millis()-attempt.Millis()) * time.Millisecond
 }
 
-// inPhase returns the record's value after a transition, or nil if the record is then unnecessary.
+// inPhase returns a copy of the record in the given phase, with the rejections in add appended. It
+// returns nil for an aborted record without rejections, because an absent record means the same.
 func (r record) inPhase(phase pb.TransactionRecord_Phase, add ...*pb.TransactionRecord_Rejection) *pb.TransactionRecord {
 	next := &pb.TransactionRecord{
 		Phase: phase, Attempt: r.GetAttempt(), Fingerprint: r.GetFingerprint(),
@@ -70,8 +73,10 @@ func (r record) inPhase(phase pb.TransactionRecord_Phase, add ...*pb.Transaction
 	return next
 }
 
-// recentRejections returns the rejections of the requests that may still begin an attempt. A request
-// is accepted for one retry window, and its write to the record can take effect for another.
+// recentRejections returns the rejections that the record must keep. A stored rejection stops a
+// delayed copy of the rejected request from starting a new attempt. Such a copy is accepted for one
+// retry window, and its write to the record can take effect during a second. The third window is a
+// margin.
 func (r record) recentRejections(now causal.HLC) []*pb.TransactionRecord_Rejection {
 	return slices.DeleteFunc(slices.Clone(r.GetRejections()), func(x *pb.TransactionRecord_Rejection) bool {
 		id, err := causal.ParseRequestID(x.GetRequestId())
@@ -96,8 +101,9 @@ func (m *Manager) readRecord(ctx context.Context, key [16]byte) (record, error) 
 	return decodeRecord(key, state)
 }
 
-// swapRecord is a compare-and-set of a record from old to value, where nil deletes it. A value never
-// recurs, because it includes the attempt and its phase. Only finished records expire.
+// swapRecord replaces the record old with value, by compare-and-set. A nil value deletes the
+// record. Comparing values is safe from the ABA problem, because a value includes the attempt ID
+// and phase and so never recurs. Only finished records get a TTL.
 func (m *Manager) swapRecord(
 	ctx context.Context, old record, value *pb.TransactionRecord,
 ) (next record, swapped bool, err error) {

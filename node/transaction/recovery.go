@@ -19,17 +19,21 @@ import (
 	"github.com/starling-db/starling/storage"
 )
 
-// Recovery needs no log: every node looks for overdue attempts in its own replicas. The replicas may
-// be stale and several nodes may recover one attempt, because every step is conditional.
+// Recovery needs no log: every node looks for overdue attempts in its own replicas. Every recovery
+// step is a conditional write, so it is harmless if a replica is stale or if several nodes recover
+// the same attempt.
 
 const (
-	// lockSweepInterval bounds how long the change feed lacks the writes of a failed coordinator.
+	// lockSweepInterval is the time between scans for overdue locks. If a coordinator fails after
+	// it commits, its writes reach the change feed only when the locks are resolved. The interval
+	// bounds that delay.
 	lockSweepInterval = 5 * time.Second
-	// recordSweepInterval is longer, because that sweep reads all records and only reclaims space.
+	// recordSweepInterval is the time between scans for abandoned transaction records. It is long
+	// because the scan reads all records and serves only to reclaim space.
 	recordSweepInterval = time.Minute
-	// recordPageBytes is the size of one read of that sweep.
+	// recordPageBytes is how many bytes of transaction records a sweep reads at a time.
 	recordPageBytes = 256 << 10
-	// maxConcurrentRecoveries limits each sweep.
+	// maxConcurrentRecoveries limits how many locks or records one sweep recovers at once.
 	maxConcurrentRecoveries = 16
 )
 
@@ -54,7 +58,8 @@ type sweep struct {
 	failed atomic.Int64
 }
 
-// start recovers one lock or record. It blocks while too many recoveries are in flight.
+// start runs f, which recovers one lock or record, on a new goroutine. It blocks while too many
+// recoveries are in flight.
 func (s *sweep) start(ctx context.Context, f func(context.Context) error) {
 	s.group.Go(func() error {
 		ctx, cancel := context.WithTimeout(ctx, cleanupTimeout)
@@ -67,7 +72,8 @@ func (s *sweep) start(ctx context.Context, f func(context.Context) error) {
 	})
 }
 
-// sweepEvery runs sweeps until ctx is done, and stores each one's number of failures in stuck.
+// sweepEvery runs a sweep about once per interval until ctx is done. find starts the sweep's
+// recoveries. After each sweep, stuck is set to the number of recoveries that failed.
 func (m *Manager) sweepEvery(
 	ctx context.Context, interval time.Duration, find func(context.Context, *sweep) error, stuck *atomic.Int64,
 ) {
@@ -133,7 +139,9 @@ func abandonedRecord(item storage.RangeItem, now causal.HLC) (r record, ok bool)
 	return r, err == nil && age(r.attempt(), now) >= abandonedAge
 }
 
-// abortOrFinish ends the attempt of known, which may be outdated or a proposal that was not chosen.
+// abortOrFinish ends the attempt that the record known refers to. It aborts a pending attempt, and
+// applies the writes of a committed one. It first rereads the record, because known may be
+// outdated, or may be a Paxos proposal that was never chosen.
 func (m *Manager) abortOrFinish(ctx context.Context, known record) error {
 	for {
 		r, err := m.readRecord(ctx, known.key)

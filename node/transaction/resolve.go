@@ -34,7 +34,7 @@ func (m *Manager) ResolveLock(
 }
 
 // abortIfOverdue aborts r if it is pending past its deadline. It returns the record's latest known
-// state, which is committed if the coordinator won the race.
+// state, which is committed if the attempt's coordinator committed before the abort.
 func (m *Manager) abortIfOverdue(ctx context.Context, r record) (record, error) {
 	if r.GetPhase() != pending || age(r.attempt(), m.o.Clock.Peek()) < attemptDeadline {
 		return r, nil
@@ -50,7 +50,8 @@ func (m *Manager) abortIfOverdue(ctx context.Context, r record) (record, error) 
 	return next, nil
 }
 
-// unlock applies or releases an item's lock, if the attempt holds it.
+// unlock removes an item's lock if attempt holds it. kind is ApplyLock to apply the write that is
+// stored in the lock, or ReleaseLock to discard that write.
 func (m *Manager) unlock(
 	ctx context.Context, item causal.ItemKey, attempt causal.RequestID, kind coordinator.StepKind,
 ) error {
@@ -74,8 +75,9 @@ func (m *Manager) unlockAll(
 	})
 }
 
-// finish applies the locks of a committed record, calls unlocked, and marks the record as done. The
-// record must not expire while any lock remains, because that lock would then be released.
+// finish completes a committed transaction. It applies the write in each lock, calls unlocked, and
+// marks the record as done. The order matters, because a done record expires. A lock that outlived
+// its record would look aborted, and its write would be discarded.
 func (m *Manager) finish(ctx context.Context, r record, unlocked func()) error {
 	if err := m.unlockAll(ctx, r.GetItems(), r.attempt(), coordinator.ApplyLock); err != nil {
 		return err

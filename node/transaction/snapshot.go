@@ -14,10 +14,12 @@ import (
 )
 
 const (
-	// snapshotTimeout is far below the age at which a tombstone can be purged. Otherwise, an absent item
-	// could be written, deleted and purged unnoticed between two reads.
+	// snapshotTimeout limits the duration of Snapshot. It must be far below the age at which a
+	// tombstone can be purged. Otherwise, an absent item could be written, deleted and purged
+	// unnoticed between two reads.
 	snapshotTimeout = 10 * time.Second
-	// maxConcurrentReads bounds the memory of a snapshot whose items exceed MaxBytes.
+	// maxConcurrentReads limits a snapshot's concurrent reads. Item sizes are known only after the
+	// reads, so this bounds the memory that an oversized snapshot uses before it fails.
 	maxConcurrentReads = 16
 )
 
@@ -26,8 +28,9 @@ type Reader interface {
 	GetLinearizable(context.Context, coordinator.GetRequest) (coordinator.GetResult, error)
 }
 
-// Snapshot reads items as of one instant, by double collect: if two consecutive passes return the
-// same versions, all of these were current between the passes.
+// Snapshot reads items as of one instant. It reads all items twice (a "double collect"). If both
+// passes return the same versions, then all those versions were current at a moment between the
+// passes. Otherwise it retries.
 func Snapshot(ctx context.Context, r Reader, gets []coordinator.GetRequest) ([]coordinator.GetResult, error) {
 	ctx, cancel := context.WithTimeout(ctx, snapshotTimeout)
 	defer cancel()
@@ -47,8 +50,9 @@ func Snapshot(ctx context.Context, r Reader, gets []coordinator.GetRequest) ([]c
 	return first, err
 }
 
-// sameVersion compares dots, because a value can recur. An expired value becomes a tombstone with
-// the same dot.
+// sameVersion reports whether two reads returned the same version. It compares dots instead of
+// values, because an item can change and then change back. It also compares the tombstone flags,
+// because an expired value becomes a tombstone with the same dot.
 func sameVersion(a, b coordinator.GetResult) bool {
 	x, y := a.State.Versions, b.State.Versions
 	return len(x) == len(y) && (len(x) == 0 || x[0].Dot == y[0].Dot && x[0].Tombstone == y[0].Tombstone)

@@ -20,25 +20,31 @@ import (
 	pb "github.com/starling-db/starling/proto/starling/v1"
 )
 
-// maxRejections limits the recent rejections in the record of one idempotency token.
+// maxRejections limits how many rejected requests one transaction record remembers (see
+// record.recentRejections). Requests share a record if they have the same idempotency token.
 const maxRejections = 1024
 
 // Request is a validated transaction.
 type Request struct {
 	// Record is the key of the transaction record. Requests with the same key take effect at most once.
-	Record      [16]byte
+	Record [16]byte
+	// Fingerprint identifies the transaction's content. It detects the reuse of a record key for a
+	// different transaction.
 	Fingerprint []byte
 	ID          causal.RequestID
 	// IsRetry reports that the request was sent before, and that the earlier copy may still run.
 	IsRetry bool
-	// HasToken reports that requests with other IDs may share the record.
+	// HasToken reports that the request has an idempotency token. Requests with other IDs may then
+	// share the record.
 	HasToken bool
 	Actions  []Action
 }
 
 // Action is a transaction's change to one item. Change.Step has only its Kind set.
 type Action struct {
-	Item          causal.ItemKey
+	Item causal.ItemKey
+	// BucketCreated is the creation time of the item's bucket. Cleanup uses it to tell whether the
+	// bucket has been dropped.
 	BucketCreated causal.HLC
 	Change        coordinator.Change
 }
@@ -46,7 +52,7 @@ type Action struct {
 // Result is the outcome of a transaction, which has committed unless Refusal is set.
 type Result struct {
 	Refusal coordinator.Refusal
-	// Action is the position of the refused action.
+	// Action is the index in Request.Actions of the refused action.
 	Action int
 	// Repeated reports that an earlier request decided the outcome.
 	Repeated bool
@@ -55,8 +61,8 @@ type Result struct {
 // errRetry ends an attempt that had no effect because of a conflict.
 var errRetry = errors.New("the attempt conflicts with another transaction")
 
-// Write runs a transaction, and retries it after conflicts until ctx ends. Unless an error has the
-// reason OUTCOME_UNKNOWN, this call has no effect.
+// Write runs a transaction, and retries it after conflicts until ctx ends. If Write returns an
+// error, the call had no effect, unless the error's reason is OUTCOME_UNKNOWN.
 func (m *Manager) Write(ctx context.Context, req *Request) (result Result, err error) {
 	err = retryConflicts(ctx, func() (err error) {
 		if result, err = m.attempt(ctx, req); errors.Is(err, errRetry) {
@@ -101,8 +107,9 @@ func isExpired(ctx context.Context) bool {
 	return ok && !time.Now().Before(deadline)
 }
 
-// NotApplied converts the error of a step before the commit. The step's outcome may be unknown, but
-// the transaction's is not.
+// NotApplied converts the error of a step that failed before the commit. Even if the step's own
+// outcome is unknown, the transaction has definitely not committed. NotApplied therefore reports an
+// unknown outcome as QUORUM_UNAVAILABLE.
 func NotApplied(err error) error {
 	f := *rpcerr.From(err)
 	if rpcerr.ClassifyCoordinatorError(err).MayHaveApplied {
@@ -132,7 +139,8 @@ func (m *Manager) attempt(ctx context.Context, req *Request) (Result, error) {
 // begin creates the pending record of a new attempt, or returns the request's earlier result.
 func (m *Manager) begin(ctx context.Context, req *Request) (r record, earlier Result, err error) {
 	for old := (record{key: req.Record}); ; {
-		// An old request may only look up its outcome, because an absent record could have expired.
+		// A request older than the retry window may look up its outcome, but must not start an
+		// attempt. It may have committed long ago, under a record that has since expired.
 		tooOld := m.o.Clock.Peek().Millis()-req.ID.Millis() > causal.RetryWindow.Milliseconds()
 		if !tooOld {
 			if r, created, err := m.createRecord(ctx, req, old); created || err != nil {
@@ -224,7 +232,8 @@ func (l lockOutcome) rejects() bool {
 	return l.refusal != coordinator.NotRefused && l.refusal != coordinator.Locked && l.refusal != coordinator.StaleAttempt
 }
 
-// lock locks one item for the attempt of r. It removes the locks of attempts that have ended.
+// lock locks one item for the attempt of r. If another attempt has ended but still holds the lock,
+// lock resolves that lock and tries again.
 func (m *Manager) lock(ctx context.Context, r record, a *Action) lockOutcome {
 	change := a.Change
 	change.Step.Record, change.Step.Attempt = r.key, r.attempt()
@@ -243,8 +252,8 @@ func (m *Manager) lock(ctx context.Context, r record, a *Action) lockOutcome {
 	}
 }
 
-// commit decides an attempt that holds all its locks. The transaction takes effect at the instant
-// at which its record changes.
+// commit commits an attempt that holds all its locks. The transaction takes effect at the instant
+// when its record changes from pending to committed.
 func (m *Manager) commit(ctx context.Context, r record) (Result, error) {
 	next, swapped, err := m.swapRecord(ctx, r, r.inPhase(committed))
 	switch {
@@ -285,7 +294,9 @@ func (m *Manager) abort(ctx context.Context, req *Request, r record, locks []loc
 	case i < 0:
 		return Result{}, errRetry
 	case req.IsRetry || req.HasToken:
-		// Another request may have aborted this attempt and committed, so the abort must come first.
+		// Another request that shares the record may have aborted this attempt and committed the
+		// transaction. Report the rejection only after our own abort succeeds, which rules that
+		// out.
 		next := r.inPhase(aborted)
 		if req.IsRetry { // a delayed copy of the request must not commit after this answer
 			next = r.inPhase(aborted, &pb.TransactionRecord_Rejection{
@@ -303,8 +314,9 @@ func (m *Manager) abort(ctx context.Context, req *Request, r record, locks []loc
 	return Result{Refusal: locks[i].refusal, Action: i}, nil
 }
 
-// rollBack releases locks and aborts the record of an attempt that can no longer commit. The order
-// does not matter, because only the attempt's coordinator could have committed it.
+// rollBack releases locks and aborts the record of an attempt that can no longer commit. The two
+// steps can run in any order, because only the caller, as the attempt's coordinator, could commit
+// the attempt.
 func (m *Manager) rollBack(ctx context.Context, r record, locked []*pb.TransactionRecord_Item) {
 	m.cleanUp(ctx, func(ctx context.Context, _ func()) error {
 		return forEach(2, func(i int) error {

@@ -124,7 +124,8 @@ func (e *Exporter) Run(ctx context.Context) {
 	}
 }
 
-// collectBatch adds requests to first until the batch is full, batchDelay passes or ctx is done.
+// collectBatch returns a batch that starts with the request first. It adds queued requests until
+// the batch is full, batchDelay passes or ctx is done.
 func (e *Exporter) collectBatch(ctx context.Context, first request) (batch []request) {
 	batch = append(batch, first)
 	timer := time.NewTimer(batchDelay)

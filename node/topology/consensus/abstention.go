@@ -65,8 +65,8 @@ func (g *RollbackGuard) ShouldAbstain() bool {
 		func() (uint64, bool) { return g.highestGossipedEpoch(e) })
 }
 
-// highestGossipedEpoch returns the highest epoch that the other live acceptors of e gossip, and
-// whether they form a majority.
+// highestGossipedEpoch returns the highest epoch number that any other live acceptor of e announces
+// in gossip. majority reports whether those acceptors form a majority of all acceptors.
 func (g *RollbackGuard) highestGossipedEpoch(e *ring.Epoch) (highest uint64, majority bool) {
 	count := 0
 	for _, m := range e.Base.Members() {

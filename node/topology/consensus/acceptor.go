@@ -107,8 +107,8 @@ func (d *Decider) prepare(ctx context.Context, b paxos.Ballot, req *pb.Decide) (
 
 // accept validates the proposed epoch, blocks bucket changes until the epoch is decided (see
 // Catalog.BlockBucketChanges), and passes the request to the acceptor. The reply includes this
-// node's metadata if it differs from the proposer's, because the node that installs an epoch must
-// know every bucket known to the acceptors that chose it.
+// node's metadata if it differs from the proposer's, because the proposer must learn every bucket
+// that the acceptors know before it installs the epoch.
 func (d *Decider) accept(
 	ctx context.Context, cur *ring.Epoch, b paxos.Ballot, req *pb.Decide,
 ) (*pb.DecideReply, error) {

@@ -22,9 +22,9 @@ type Decider struct {
 	// is a channel rather than a mutex so that waiting can be canceled through a context.
 	acceptorLock chan struct{}
 	acceptor     *paxos.Acceptor // guarded by acceptorLock; nil until loaded from the store
-	// incarnation is the cluster incarnation for which acceptor was created. An unsafe recovery
-	// starts a new incarnation and changes the voters of the open Paxos instance, so the acceptor
-	// must then be recreated.
+	// incarnation is the cluster incarnation for which acceptor was created. An unsafe recovery (an
+	// operator's override after a majority of voters is lost) starts a new incarnation and changes
+	// the voters of the open Paxos instance, so the acceptor must then be recreated.
 	incarnation uint64 // guarded by acceptorLock
 	stopErr     error  // guarded by acceptorLock; set after a failed write
 
@@ -38,9 +38,9 @@ type Decider struct {
 }
 
 // New returns a Decider with the acceptor's state loaded from the store. It must be called before
-// the node serves peers, because an epoch that was accepted before a restart must again block
-// bucket creation (see Catalog.BlockBucketChanges). It returns an error for invalid options, a
-// store error or paxos.ErrMalformedRecord.
+// the node serves peers, because it restores the block on bucket creation if the node accepted an
+// epoch before it restarted (see Catalog.BlockBucketChanges). It returns an error for invalid
+// options, a store error or paxos.ErrMalformedRecord.
 func New(o Options) (*Decider, error) {
 	o.EnsureDefaults()
 	if err := o.Validate(); err != nil {

@@ -68,7 +68,8 @@ func (e *NoMajorityError) Error() string {
 // Unwrap makes a NoMajorityError match ErrNoMajority.
 func (e *NoMajorityError) Unwrap() error { return ErrNoMajority }
 
-// outcomeUnknown wraps the timeout or failure that hid a proposal's outcome in ErrOutcomeUnknown.
+// outcomeUnknown returns an ErrOutcomeUnknown for the proposal of the given epoch number. err is
+// the timeout or failure that hid the outcome.
 func outcomeUnknown(number uint64, err error) error {
 	return fmt.Errorf("epoch %d: %w: %w; check the state of the ring (it is safe to repeat the change)",
 		number, ErrOutcomeUnknown, err)

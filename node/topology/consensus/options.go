@@ -16,7 +16,8 @@ type Liveness interface {
 	Alive(ring.NodeID) bool
 }
 
-// Abstainer reports whether this node may have lost its promises and must not act as an acceptor.
+// Abstainer reports whether this node must abstain from Paxos votes. A node abstains if it may have
+// forgotten its promises, as after a disk rollback. RollbackGuard implements it.
 type Abstainer interface {
 	ShouldAbstain() bool
 }
@@ -32,9 +33,11 @@ type Options struct {
 	ID ring.NodeID
 	// Store persists the acceptor's record.
 	Store metadata.Store
-	// Metadata holds the cluster metadata, whose epoch determines the open Paxos instance.
-	Metadata  *metadata.Manager
-	Liveness  Liveness
+	// Metadata holds the cluster metadata, whose current epoch determines which epoch Paxos decides
+	// next.
+	Metadata *metadata.Manager
+	Liveness Liveness
+	// Abstainer stops this node from voting while it may have lost its Paxos promises.
 	Abstainer Abstainer
 	Peers     Peers
 	// Rand randomizes the backoff and the forwarding order. It must not be shared.

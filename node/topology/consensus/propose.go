@@ -220,7 +220,7 @@ type acceptorResult struct {
 
 // runBallot runs one ballot and returns its final step. The step is paxos.Chosen on success. Any
 // other step means that the ballot failed or the instance was decided elsewhere, and err then holds
-// the last acceptor error, if any. All RPCs have ended when attempt returns.
+// the last acceptor error, if any. All RPCs have ended when runBallot returns.
 func (d *Decider) runBallot(ctx context.Context, prop *proposal, p *paxos.Proposer) (step paxos.Step, err error) {
 	ctx, cancel := context.WithTimeout(ctx, attemptTimeout+time.Duration(len(prop.value)/(4<<20))*time.Second)
 	results := make(chan acceptorResult)
@@ -263,8 +263,8 @@ func (d *Decider) runBallot(ctx context.Context, prop *proposal, p *paxos.Propos
 	}
 }
 
-// maxSendAttempts limits how many times one request is sent to an acceptor that is behind or has
-// pending bucket reservations.
+// maxSendAttempts limits how many times one request is sent to an acceptor. A request is resent if
+// the acceptor has outdated metadata or unfinished bucket creations (reservations).
 const maxSendAttempts = 3
 
 // callAcceptor sends a prepare or accept request to one acceptor and returns its reply. It merges

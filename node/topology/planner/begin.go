@@ -87,8 +87,9 @@ func (v *View) toRingChange(c *pb.RingChange) (ring.Change, error) {
 	return out, nil
 }
 
-// checkReadyToJoin extends checkCanJoin for the start of a rebalance. Requests depend on a joining
-// node from then on, and would fail if the node were not ready or not yet visible to a member.
+// checkReadyToJoin is a stricter checkCanJoin, used when a rebalance starts. From then on, requests
+// are routed to the joining node. They would fail if the node were not ready, or if some member
+// could not reach it yet.
 func (v *View) checkReadyToJoin(n Node) error {
 	if err := v.checkCanJoin(n); err != nil {
 		return err

@@ -2,8 +2,9 @@
 // that applies them.
 //
 // [View.ValidateChange] checks one change against the current state of the nodes.
-// [View.PlanRebalance] turns all staged changes into a joint epoch. The package is pure: it does no
-// I/O and receives all cluster state through a [View].
+// [View.PlanRebalance] turns all staged changes into a joint epoch, which holds both the current
+// and the new ring layout. The package is pure: it does no I/O and receives all cluster state
+// through a [View].
 package planner
 
 import (

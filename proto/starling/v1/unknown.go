@@ -1,7 +1,8 @@
 package starlingv1
 
-// Unknown returns the message's encoded unknown fields. It is a fast equivalent of
-// ProtoReflect().GetUnknown(), which takes longer than encoding one of these hot-path messages.
+// Unknown returns the message's encoded unknown fields. It is equivalent to
+// ProtoReflect().GetUnknown(), which is too slow for the hot path: that call takes longer than
+// encoding the whole message.
 func (x *Frame) Unknown() []byte           { return x.unknownFields }
 func (x *PeerRequest) Unknown() []byte     { return x.unknownFields }
 func (x *WriteState) Unknown() []byte      { return x.unknownFields }
