@@ -125,7 +125,7 @@ func withdrawnChangeKeys(staged []*pb.RingChange, req *pb.StageChangesRequest) (
 	for _, name := range req.GetWithdraw() {
 		i := slices.IndexFunc(staged, func(c *pb.RingChange) bool {
 			return name == metadata.StagedChangeKey(c) || name != "" && name == c.GetNode() ||
-				name == ring.NodeID(c.GetNodeId()).String()
+				len(c.GetNodeId()) == len(ring.NodeID{}) && name == ring.NodeID(c.GetNodeId()).String()
 		})
 		if i < 0 {
 			return nil, &rpcerr.Fault{
