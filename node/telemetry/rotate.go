@@ -20,6 +20,7 @@ type rotatingFile struct {
 
 	file            *os.File // nil until the next write opens it
 	size            int64
+	isRegular       bool // other files, such as pipes and devices, must not be renamed
 	partialLine     bool // the last line is not complete
 	reopenRequested atomic.Bool
 }
@@ -44,10 +45,7 @@ func (r *rotatingFile) open() error {
 	if err != nil {
 		return errors.Join(err, file.Close())
 	}
-	r.file, r.size = file, 0
-	if info.Mode().IsRegular() { // other files, such as pipes, must not be renamed
-		r.size = info.Size()
-	}
+	r.file, r.size, r.isRegular = file, info.Size(), info.Mode().IsRegular()
 	return nil
 }
 
@@ -56,7 +54,7 @@ func (r *rotatingFile) Write(line []byte) (int, error) {
 	if r.reopenRequested.Swap(false) {
 		_ = r.Close() // writes are unbuffered, so nothing is lost
 	}
-	if r.file != nil && r.size > 0 && r.size+int64(len(line)) > r.maxBytes {
+	if r.file != nil && r.isRegular && r.size > 0 && r.size+int64(len(line)) > r.maxBytes {
 		r.rotate()
 	}
 	if r.file == nil {
