@@ -305,6 +305,8 @@ func (o *exportOutput) finish(complete bool) error {
 		return o.stateFile.remove()
 	case o.state.Resume == nil:
 		return errors.Join(err, os.Remove(o.file.Name()))
+	case err != nil: // o.state may cover bytes that were not written, so keep the last checkpoint
+		return err
 	}
-	return errors.Join(err, o.stateFile.save(o.state))
+	return o.stateFile.save(o.state)
 }
