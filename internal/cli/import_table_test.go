@@ -75,8 +75,7 @@ func TestImportTableFromDirectoryAndRoundTrip(t *testing.T) {
 		if r.code != cmdenv.ExitFailed || !strings.Contains(r.stderr, "c.json: line 2: invalid DynamoDB item") {
 			t.Errorf("exit %d: %s", r.code, r.stderr)
 		}
-		const zeroKey = "\x02"
-		if got := c.must(t, "get", "a", "--sort", zeroKey, "-b", "orders"); strings.TrimSpace(got) != tableItem("0") {
+		if got := c.must(t, "get", "a", "--sort", "10", "-b", "orders"); strings.TrimSpace(got) != tableItem("10") {
 			t.Errorf("get printed %s", got)
 		}
 		want := strings.Join([]string{tableItem("-1"), tableItem("0"), tableItem("9"), tableItem("10"), ""}, "\n")

@@ -49,10 +49,14 @@ The exit code is 5 if an item does not exist, was deleted or has expired.`,
 				return err
 			}
 			return f.withClient(cmd, func(ctx context.Context, c *client.Client, opts ...client.CallOption) error {
-				if len(keys) > 1 {
-					return showResults(env, &f, keys, c.BatchGet(ctx, f.bucket, keys, opts...))
+				stored, err := storedKeys(ctx, c, f.bucket, keys)
+				if err != nil {
+					return err
 				}
-				result, err := c.Get(ctx, f.bucket, keys[0], opts...)
+				if len(keys) > 1 {
+					return showResults(env, &f, keys, c.BatchGet(ctx, f.bucket, stored, opts...))
+				}
+				result, err := c.Get(ctx, f.bucket, stored[0], opts...)
 				if err != nil {
 					return err
 				}
