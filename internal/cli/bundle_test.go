@@ -166,8 +166,11 @@ func fileBySuffix(files map[string]string, name string) string {
 // TestAnonymousBundle checks that the bundle of a cluster lists its dead node, and contains no
 // node's name or address.
 func TestAnonymousBundle(t *testing.T) {
+	dir := t.TempDir()
+	useArchive := (&scenario{dir: dir}).withArchive(t)
 	c := testcluster.New(t, testcluster.Options{Nodes: 3, Configure: func(i int, cfg *config.Config) {
 		cfg.Zone = []string{"frankfurt/r1", "frankfurt/r2", "paris/r3"}[i]
+		useArchive(cfg)
 	}})
 	environ := cli{environ: []string{"STARLING_ADDR=" + c.ClientAddr(0)}}
 	environ.must(t, "bucket", "create", "orders-of-acme")
@@ -186,7 +189,7 @@ func TestAnonymousBundle(t *testing.T) {
 		!strings.Contains(files["buckets.json"], "bucket-1") {
 		t.Errorf("%q", slices.Sorted(maps.Keys(files)))
 	}
-	names := []string{"frankfurt", "paris", "acme", "127.0.0.1", "10.0.0.", c.Name(0), c.Name(1), c.Name(2)}
+	names := []string{"frankfurt", "paris", "acme", "127.0.0.1", "10.0.0.", dir[1:], c.Name(0), c.Name(1), c.Name(2)}
 	for file, text := range files {
 		if strings.HasSuffix(file, ".json") && !json.Valid([]byte(text)) {
 			t.Errorf("%s is no JSON any more: %s", file, text)

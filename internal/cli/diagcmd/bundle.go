@@ -86,6 +86,12 @@ func (b *bundle) collect(
 ) (nodes int, err error) {
 	buckets, fetchErr := c.ListBuckets(ctx, client.WithUsage())
 	b.pseudonyms.addBuckets(buckets) // assign pseudonyms before any file mentions a bucket
+	backups, backupsErr := c.CheckArchive(ctx)
+	if b.pseudonyms != nil && backupsErr == nil {
+		b.pseudonyms.add("archive", backups.Place)
+	}
+	// The nodes' pages come first, because their settings supply names to anonymize.
+	numResponded, err := b.fetchNodes(ctx, httpClient, status.Nodes)
 	add := func(name string, response any, fetchErr error) {
 		if fetchErr != nil {
 			b.omissions = append(b.omissions, name+": "+fetchErr.Error())
@@ -106,11 +112,9 @@ func (b *bundle) collect(
 	add("tasks.json", tasks, fetchErr)
 	slow, fetchErr := c.SlowRequests(ctx)
 	add("slow.json", slow, fetchErr)
-	backups, fetchErr := c.CheckArchive(ctx)
-	add("backups.json", backups, fetchErr)
+	add("backups.json", backups, backupsErr)
 
-	numResponded, fetchErr := b.fetchNodes(ctx, httpClient, status.Nodes)
-	if err = errors.Join(err, fetchErr); len(b.omissions) > 0 {
+	if len(b.omissions) > 0 {
 		err = errors.Join(err, b.addFile("missing.txt", []byte(strings.Join(b.omissions, "\n")+"\n")))
 	}
 	return numResponded, err
