@@ -82,9 +82,7 @@ func (s *Spool) ReadBlock(f File, block int) ([]byte, error) {
 		at += int64(size)
 	}
 	compressed := make([]byte, f.BlockSizes[block])
-	if _, err = file.ReadAt(compressed, at); errors.Is(err, io.EOF) {
-		err = nil // the footer follows the blocks, so the whole block was read
-	}
+	_, err = io.ReadFull(io.NewSectionReader(file, at, int64(len(compressed))), compressed)
 	if err = errors.Join(err, file.Close()); err != nil {
 		return nil, fmt.Errorf("spool: failed to read log segment %d, block %d: %w", f.number, block, err)
 	}

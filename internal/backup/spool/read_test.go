@@ -82,6 +82,12 @@ func TestSingleBlocks(t *testing.T) {
 			t.Errorf("block %d has %d items", i, count)
 		}
 	}
+	truncated, err := s.FS.Create(s.path(f), vfs.WriteCategoryUnspecified)
+	must(t, err)
+	must(t, truncated.Close())
+	if _, err := s.ReadBlock(f, 0); err == nil {
+		t.Error("a truncated file was read without an error")
+	}
 	must(t, s.MarkArchived([]File{f}, f.End.Time().Add(2*time.Hour)))
 	if _, err := s.ReadBlock(f, 0); err == nil {
 		t.Error("a file that is gone was read")
