@@ -17,6 +17,9 @@ type Token struct {
 	// ID identifies the token in the audit log and for [Client.RevokeToken]. It is not secret. It
 	// is empty if the issuing node is too old to report it.
 	ID string
+
+	accessKeyID     string
+	secretAccessKey secret.Text
 }
 
 // Text returns the secret, for use with [WithToken] or in an "Authorization: Bearer" header on the
@@ -35,7 +38,7 @@ func (c *Client) Login(ctx context.Context, user, password string, opts ...CallO
 	if err != nil {
 		return Token{}, err
 	}
-	return Token{secret.New(reply.Token), time.UnixMilli(reply.ExpiresMs), reply.Id}, nil
+	return Token{text: secret.New(reply.Token), Expires: time.UnixMilli(reply.ExpiresMs), ID: reply.Id}, nil
 }
 
 // CreateToken issues a token for user. The token is valid for ttl, which can be at most 366 days.
@@ -46,21 +49,25 @@ func (c *Client) Login(ctx context.Context, user, password string, opts ...CallO
 // are revoked, by [Client.RevokeToken], or after [Client.ChangeKeys]. Possible errors include
 // [ErrPermission] and [ErrInvalidArgument].
 //
-// Supported options: [Timeout].
+// Supported options: [AsAccessKey], [Timeout].
 func (c *Client) CreateToken(ctx context.Context, user string, ttl time.Duration, opts ...CallOption) (Token, error) {
-	op := c.opts.tlsOnlyCall("create a token", kindRead, opts)
+	op := c.opts.tlsOnlyCall("create a token", kindRead, opts, optAccessKey)
+	accessKey := newCallOptions(opts).accessKey
 	reply, err := invokeCluster(ctx, c, op, pb.ClusterClient.CreateToken,
-		&pb.CreateTokenRequest{User: user, TtlMs: ttl.Milliseconds()})
+		&pb.CreateTokenRequest{User: user, TtlMs: ttl.Milliseconds(), AccessKey: accessKey})
 	if err != nil {
 		return Token{}, err
 	}
-	return Token{secret.New(reply.Token), time.UnixMilli(reply.ExpiresMs), reply.Id}, nil
+	if accessKey {
+		return accessKeyFromProto(op.opName, reply)
+	}
+	return Token{text: secret.New(reply.Token), Expires: time.UnixMilli(reply.ExpiresMs), ID: reply.Id}, nil
 }
 
 // RevokeToken invalidates a token, and all tokens that were created with it. It returns the revoked
-// token's ID. The token argument is either the secret ([Token.Text]) or the [Token.ID]. Revoking by
-// ID requires [PermissionAdmin], and so does revoking a token that is no longer valid. The
-// revocation reaches all reachable nodes within seconds.
+// token's ID. The token argument is the secret ([Token.Text]), the [Token.ID] or an access key ID.
+// Revoking by ID requires [PermissionAdmin], and so does revoking a token that is no longer valid.
+// The revocation reaches all reachable nodes within seconds.
 //
 // RevokeToken fails without effect until all nodes run a release that supports it. Once a token has
 // been revoked, nodes with older releases can no longer join the cluster. Possible errors include
@@ -95,8 +102,8 @@ func (c *Client) ChangePassword(ctx context.Context, user, present, password str
 }
 
 // tlsOnlyCall describes a call that sends or returns a secret, and therefore requires TLS.
-func (o *options) tlsOnlyCall(op string, kind retrySafety, opts []CallOption) call {
-	out := adminCall(op, kind, opts)
+func (o *options) tlsOnlyCall(op string, kind retrySafety, opts []CallOption, extra ...optionSet) call {
+	out := adminCall(op, kind, opts, extra...)
 	if o.tls == nil && out.optionErr == nil {
 		out.optionErr = invalidOptionError(reasonInvalidArgument,
 			"passwords and tokens are sent over TLS only: open the client with WithTLS")

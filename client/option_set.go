@@ -28,6 +28,7 @@ const (
 	optUsage
 	optPartitionLags
 	optSession
+	optAccessKey
 )
 
 // The options that each call supports. Administrative calls use adminOptions.
@@ -85,6 +86,7 @@ var optionKinds = []struct {
 	{optLocal, "LocalOnly", func(o *callOptions) bool { return o.localOnly }},
 	{optUsage, "WithUsage", func(o *callOptions) bool { return o.includeUsage }},
 	{optPartitionLags, "PartitionLags", func(o *callOptions) bool { return o.includePartitionLags }},
+	{optAccessKey, "AsAccessKey", func(o *callOptions) bool { return o.accessKey }},
 }
 
 // parse applies opts for a call that supports only the options in s. If opts includes an

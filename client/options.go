@@ -138,6 +138,7 @@ type callOptions struct {
 	localOnly            bool
 	includeUsage         bool
 	includePartitionLags bool
+	accessKey            bool
 	// requestIDSet is true if the call uses WithRequestID, even with the zero ID.
 	requestIDSet bool
 	// resolverSet is true if the call uses WithResolver. resolver then overrides the bucket's

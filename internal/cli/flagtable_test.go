@@ -229,6 +229,7 @@ var flagCases = map[string]flagCase{
 	"user list":     {},
 	"user grant":    {args: "app read --bucket default", flags: rightsProbes},
 	"user revoke":   {args: "app read --bucket default", flags: rightsProbes},
+	"user key":      {args: "app", flags: testedIn("accesskey_test.go", "--ttl")},
 	"user token":    {args: "app", flags: testedIn("../../test/proctest/login_test.go", "--ttl")},
 	"user password": {args: "app", flags: probes{"--remove": accepted}},
 	"login":         {args: "app --cert-dir $DIR/anybody"},

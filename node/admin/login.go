@@ -35,7 +35,7 @@ func (s *securityHandler) Login(ctx context.Context, req *pb.LoginRequest) (*pb.
 	return &pb.LoginResponse{Token: token.Text.Reveal(), ExpiresMs: token.Expires.UnixMilli(), Id: token.ID}, nil
 }
 
-// CreateToken issues a bearer token for a user.
+// CreateToken issues a bearer token or an access key for a user.
 func (s *securityHandler) CreateToken(
 	ctx context.Context, req *pb.CreateTokenRequest,
 ) (*pb.CreateTokenResponse, error) {
@@ -57,7 +57,17 @@ func (s *securityHandler) CreateToken(
 		return nil, loginRPCError(err)
 	}
 	admission.AuditTokenID(ctx, token.ID)
-	return &pb.CreateTokenResponse{Token: token.Text.Reveal(), ExpiresMs: token.Expires.UnixMilli(), Id: token.ID}, nil
+	reply := &pb.CreateTokenResponse{ExpiresMs: token.Expires.UnixMilli(), Id: token.ID}
+	if !req.GetAccessKey() {
+		reply.Token = token.Text.Reveal()
+		return reply, nil
+	}
+	key, err := s.access.Manager().DeriveAccessKey(token, now)
+	if err != nil {
+		return nil, loginRPCError(err)
+	}
+	reply.AccessKeyId, reply.SecretAccessKey = key.ID, key.Secret.Reveal()
+	return reply, nil
 }
 
 // RevokeToken invalidates one token and the tokens that were created with it.

@@ -50,7 +50,7 @@ var auditTargetByMethod = map[string]func(req any) string{
 	pb.Cluster_ChangeKeys_FullMethodName:   noAuditTarget,
 	pb.Cluster_Login_FullMethodName:        auditTargetFunc(wholeRequest[*pb.LoginRequest], (*pb.LoginRequest).GetUser),
 	pb.Cluster_CreateToken_FullMethodName: auditTargetFunc(wholeRequest[*pb.CreateTokenRequest],
-		(*pb.CreateTokenRequest).GetUser),
+		formatCreatedToken),
 	pb.Cluster_RevokeToken_FullMethodName: auditTargetFunc(wholeRequest[*pb.RevokeTokenRequest], formatRevokedToken),
 	pb.Cluster_SetPassword_FullMethodName: auditTargetFunc(wholeRequest[*pb.SetPasswordRequest],
 		(*pb.SetPasswordRequest).GetUser),
@@ -83,6 +83,13 @@ func auditTargetFunc[R, P any](extract func(R) P, format func(P) string) func(an
 func formatUndo(r *pb.StartUndoRequest) string {
 	formatTime := func(ms int64) string { return time.UnixMilli(ms).UTC().Format(time.RFC3339) }
 	return r.GetBucket() + " from " + formatTime(r.GetFromMs()) + " to " + formatTime(r.GetToMs())
+}
+
+func formatCreatedToken(r *pb.CreateTokenRequest) string {
+	if r.GetAccessKey() {
+		return "access key for " + r.GetUser()
+	}
+	return r.GetUser()
 }
 
 // formatRevokedToken returns the audit target of a revocation. The request's token field holds

@@ -195,7 +195,7 @@ var quiet = []string{
 var unplayed = []string{
 	"backup list", "backup now", "undo",
 	"backup copy", "cert token", "cluster rotate-keys", "cluster scale", "debug bundle", "doctor node",
-	"drill failover", "lease run", "login", "logout", "touch", "user grant", "user password",
+	"drill failover", "lease run", "login", "logout", "touch", "user grant", "user key", "user password",
 	"user revoke", "user revoke-token", "user token", "watch",
 }
 

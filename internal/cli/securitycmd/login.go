@@ -18,6 +18,9 @@ import (
 	"github.com/starling-db/starling/internal/security/secret"
 )
 
+// defaultTokenTTL is the default lifetime of tokens and access keys.
+const defaultTokenTTL = 90 * 24 * time.Hour
+
 func loginCommand(env *cmdenv.Env) *cobra.Command {
 	return &cobra.Command{
 		Use:   "login NAME",
@@ -179,7 +182,7 @@ authenticate with a certificate.`,
 			return err
 		}),
 	}
-	cmd.Flags().DurationVar(&ttl, "ttl", 90*24*time.Hour, "how long the token is valid, at most 8784h (366 days)")
+	cmd.Flags().DurationVar(&ttl, "ttl", defaultTokenTTL, "how long the token is valid, at most 8784h (366 days)")
 	return cmd
 }
 
@@ -196,7 +199,7 @@ func userRevokeTokenCommand(env *cmdenv.Env) *cobra.Command {
 		Short: "Revoke a single token",
 		Long: `Revoke one token, together with the tokens that were created with it. The user's other tokens remain
 valid. A token's ID is printed when the token is created, and appears in the audit log. If ID is -,
-the command reads the token itself from stdin.
+the command reads the token itself from stdin. To revoke an access key, pass its access key ID.
 
 Revoking a token by its ID requires the admin permission. The command fails until all
 nodes run a release that supports it, and afterward older releases can no longer join the cluster.`,

@@ -87,13 +87,9 @@ type LoginResponse struct {
 	// When the token expires, in Unix milliseconds.
 	ExpiresMs int64 `protobuf:"varint,2,opt,name=expires_ms,json=expiresMs,proto3" json:"expires_ms,omitempty"`
 	// The token's ID, which is not secret. Older releases leave it empty.
-	Id string `protobuf:"bytes,45,opt,name=id,proto3" json:"id,omitempty"`
-	// The ID of the access key, if `access_key` was set in the request.
-	AccessKeyId string `protobuf:"bytes,3,opt,name=access_key_id,json=accessKeyId,proto3" json:"access_key_id,omitempty"`
-	// The secret of the access key, if `access_key` was set in the request.
-	SecretAccessKey string `protobuf:"bytes,4,opt,name=secret_access_key,json=secretAccessKey,proto3" json:"secret_access_key,omitempty"`
-	unknownFields   protoimpl.UnknownFields
-	sizeCache       protoimpl.SizeCache
+	Id            string `protobuf:"bytes,45,opt,name=id,proto3" json:"id,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
 }
 
 func (x *LoginResponse) Reset() {
@@ -143,20 +139,6 @@ func (x *LoginResponse) GetExpiresMs() int64 {
 func (x *LoginResponse) GetId() string {
 	if x != nil {
 		return x.Id
-	}
-	return ""
-}
-
-func (x *LoginResponse) GetAccessKeyId() string {
-	if x != nil {
-		return x.AccessKeyId
-	}
-	return ""
-}
-
-func (x *LoginResponse) GetSecretAccessKey() string {
-	if x != nil {
-		return x.SecretAccessKey
 	}
 	return ""
 }
@@ -236,9 +218,13 @@ type CreateTokenResponse struct {
 	// When the token expires, in Unix milliseconds.
 	ExpiresMs int64 `protobuf:"varint,2,opt,name=expires_ms,json=expiresMs,proto3" json:"expires_ms,omitempty"`
 	// The token's ID, which is not secret. Older releases leave it empty.
-	Id            string `protobuf:"bytes,45,opt,name=id,proto3" json:"id,omitempty"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
+	Id string `protobuf:"bytes,45,opt,name=id,proto3" json:"id,omitempty"`
+	// The ID of the access key, if `access_key` was set in the request.
+	AccessKeyId string `protobuf:"bytes,3,opt,name=access_key_id,json=accessKeyId,proto3" json:"access_key_id,omitempty"`
+	// The secret of the access key, if `access_key` was set in the request.
+	SecretAccessKey string `protobuf:"bytes,4,opt,name=secret_access_key,json=secretAccessKey,proto3" json:"secret_access_key,omitempty"`
+	unknownFields   protoimpl.UnknownFields
+	sizeCache       protoimpl.SizeCache
 }
 
 func (x *CreateTokenResponse) Reset() {
@@ -288,6 +274,20 @@ func (x *CreateTokenResponse) GetExpiresMs() int64 {
 func (x *CreateTokenResponse) GetId() string {
 	if x != nil {
 		return x.Id
+	}
+	return ""
+}
+
+func (x *CreateTokenResponse) GetAccessKeyId() string {
+	if x != nil {
+		return x.AccessKeyId
+	}
+	return ""
+}
+
+func (x *CreateTokenResponse) GetSecretAccessKey() string {
+	if x != nil {
+		return x.SecretAccessKey
 	}
 	return ""
 }
@@ -580,24 +580,24 @@ const file_starling_v1_login_proto_rawDesc = "" +
 	"\x17starling/v1/login.proto\x12\vstarling.v1\">\n" +
 	"\fLoginRequest\x12\x12\n" +
 	"\x04user\x18\x01 \x01(\tR\x04user\x12\x1a\n" +
-	"\bpassword\x18\x02 \x01(\tR\bpassword\"\xa4\x01\n" +
+	"\bpassword\x18\x02 \x01(\tR\bpassword\"T\n" +
 	"\rLoginResponse\x12\x14\n" +
+	"\x05token\x18\x01 \x01(\tR\x05token\x12\x1d\n" +
+	"\n" +
+	"expires_ms\x18\x02 \x01(\x03R\texpiresMs\x12\x0e\n" +
+	"\x02id\x18- \x01(\tR\x02id\"^\n" +
+	"\x12CreateTokenRequest\x12\x12\n" +
+	"\x04user\x18\x01 \x01(\tR\x04user\x12\x15\n" +
+	"\x06ttl_ms\x18\x02 \x01(\x03R\x05ttlMs\x12\x1d\n" +
+	"\n" +
+	"access_key\x18\x03 \x01(\bR\taccessKey\"\xaa\x01\n" +
+	"\x13CreateTokenResponse\x12\x14\n" +
 	"\x05token\x18\x01 \x01(\tR\x05token\x12\x1d\n" +
 	"\n" +
 	"expires_ms\x18\x02 \x01(\x03R\texpiresMs\x12\x0e\n" +
 	"\x02id\x18- \x01(\tR\x02id\x12\"\n" +
 	"\raccess_key_id\x18\x03 \x01(\tR\vaccessKeyId\x12*\n" +
-	"\x11secret_access_key\x18\x04 \x01(\tR\x0fsecretAccessKey\"^\n" +
-	"\x12CreateTokenRequest\x12\x12\n" +
-	"\x04user\x18\x01 \x01(\tR\x04user\x12\x15\n" +
-	"\x06ttl_ms\x18\x02 \x01(\x03R\x05ttlMs\x12\x1d\n" +
-	"\n" +
-	"access_key\x18\x03 \x01(\bR\taccessKey\"Z\n" +
-	"\x13CreateTokenResponse\x12\x14\n" +
-	"\x05token\x18\x01 \x01(\tR\x05token\x12\x1d\n" +
-	"\n" +
-	"expires_ms\x18\x02 \x01(\x03R\texpiresMs\x12\x0e\n" +
-	"\x02id\x18- \x01(\tR\x02id\"*\n" +
+	"\x11secret_access_key\x18\x04 \x01(\tR\x0fsecretAccessKey\"*\n" +
 	"\x12RevokeTokenRequest\x12\x14\n" +
 	"\x05token\x18\x01 \x01(\tR\x05token\"%\n" +
 	"\x13RevokeTokenResponse\x12\x0e\n" +

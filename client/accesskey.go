@@ -1,0 +1,36 @@
+package client
+
+import (
+	"time"
+
+	"google.golang.org/grpc/codes"
+
+	"github.com/starling-db/starling/internal/security/secret"
+	pb "github.com/starling-db/starling/proto/starling/v1"
+)
+
+// AsAccessKey makes [Client.CreateToken] issue an access key for the DynamoDB API instead of a bearer
+// token. [Token.AccessKey] returns the key, and [Token.Text] is empty. The call fails with
+// [ErrUnsupported] if the responding node is too old to issue access keys.
+func AsAccessKey() CallOption { return func(o *callOptions) { o.accessKey = true } }
+
+// AccessKey returns the credentials for an AWS SDK. Both are empty unless the token was created with
+// [AsAccessKey].
+func (t Token) AccessKey() (accessKeyID, secretAccessKey string) {
+	return t.accessKeyID, t.secretAccessKey.Reveal()
+}
+
+// accessKeyFromProto converts the reply to a request for an access key. An older node replies with a
+// bearer token, which is discarded.
+func accessKeyFromProto(op string, reply *pb.CreateTokenResponse) (Token, error) {
+	if reply.AccessKeyId == "" {
+		return Token{}, &Error{
+			Op: op, Code: codes.Unimplemented, Tries: 1, sentinels: []error{ErrUnsupported},
+			Message: "the node's Starling version does not support access keys: upgrade all nodes",
+		}
+	}
+	return Token{
+		Expires: time.UnixMilli(reply.ExpiresMs), ID: reply.Id,
+		accessKeyID: reply.AccessKeyId, secretAccessKey: secret.New(reply.SecretAccessKey),
+	}, nil
+}
