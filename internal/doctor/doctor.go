@@ -53,9 +53,10 @@ func Examine(ctx context.Context, c Cluster) ([]Finding, error) {
 	return diagnose(s), nil
 }
 
-// StatusWarnings returns the findings that a table of nodes does not show: nodes that lack their
-// data, certificates that are about to expire, and security settings that differ between nodes.
-// Examine includes the same findings. Their Check field is not set.
+// StatusWarnings returns warnings to display next to the table of nodes in a status report. They
+// cover nodes that lack their data, certificates that are about to expire, and security settings
+// that differ between nodes. Examine reports the same problems. Unlike Examine, StatusWarnings
+// leaves Finding.Check empty.
 func StatusWarnings(s *client.Status) []Finding {
 	return slices.Concat(missingDataFindings(s), certificateFindings(s), securitySettingFindings(s))
 }

@@ -83,16 +83,18 @@ func securitySettingFindings(s *client.Status) (findings []Finding) {
 
 const (
 	day = 24 * time.Hour
-	// expiryWarning is how long before its expiration a certificate is reported. The alert
-	// StarlingCertificateExpires and starling cert show use the same threshold.
+	// A certificate is reported if it expires within expiryWarning. The StarlingCertificateExpires
+	// alert and the "starling cert show" command use the same threshold.
 	expiryWarning = 14 * day
-	// renewalGrace is how long a renewal may be overdue before it is reported. Nodes retry twice a
-	// minute, so this covers a restart of the nodes that have the CA key.
+	// renewalGrace is how long a certificate renewal may be overdue before it is reported. Renewal
+	// needs a running node that has the CA key, and is retried twice a minute. An hour is therefore
+	// enough to avoid warnings while such nodes restart.
 	renewalGrace = time.Hour
 )
 
-// checkCertificates also names the live members that did not report their certificates.
-// StatusWarnings omits them, because a status requested with client.LocalOnly has no peer reports.
+// checkCertificates returns certificateFindings, plus a warning about live members that did not
+// report their certificates. StatusWarnings omits that warning, because a status requested with
+// client.LocalOnly never includes reports from peers.
 func checkCertificates(s *clusterState) []Finding {
 	findings := certificateFindings(s.status)
 	var unchecked []string

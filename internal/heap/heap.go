@@ -23,7 +23,8 @@ const (
 	adjustInterval = time.Second
 )
 
-// gcPercent returns the GOGC value, within the limits, that lets a live heap grow to target bytes.
+// gcPercent returns the GOGC value that lets the heap grow from live bytes to target bytes before
+// the next collection. The result is clamped to [minGCPercent, maxGCPercent].
 func gcPercent(live, target uint64) int {
 	if live == 0 || target >= live+live/100*maxGCPercent {
 		return maxGCPercent
@@ -44,8 +45,9 @@ func CurrentGCPercent() int {
 	return int(sample[0].Value.Uint64())
 }
 
-// ServerGCPercent returns the GOGC value of a server whose live heap has reached its target. A
-// server runs Tune unless ConfiguredByEnv is true.
+// ServerGCPercent returns the GOGC value that a server uses once its live heap has reached the
+// target size. If the environment configures the garbage collector, the server does not run Tune
+// and keeps the current value. Otherwise Tune lowers GOGC to minGCPercent.
 func ServerGCPercent() int {
 	if ConfiguredByEnv() {
 		return CurrentGCPercent()
@@ -53,9 +55,9 @@ func ServerGCPercent() int {
 	return minGCPercent
 }
 
-// CollectIfNeeded runs a garbage collection if the heap could otherwise not grow by size bytes within
-// the soft memory limit. The runtime alone lets large allocations outpace a collection and exceed the
-// limit, especially when CPU is scarce.
+// CollectIfNeeded runs a garbage collection if allocating size more bytes would take the heap above
+// the soft memory limit. Without this call, large allocations can outpace the runtime's concurrent
+// collector and exceed the limit, especially when CPU is scarce.
 func CollectIfNeeded(size int64) {
 	samples := []metrics.Sample{{Name: "/memory/classes/heap/objects:bytes"}, {Name: "/gc/gomemlimit:bytes"}}
 	metrics.Read(samples)

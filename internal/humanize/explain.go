@@ -30,9 +30,9 @@ func ReplicaOutcome(r client.ReplicaTrace) string {
 	return strings.Join(words, ", ")
 }
 
-// Dots formats version identifiers (dots) for display. Each appears as its timestamp and the first
-// six hex digits of the ID of the node that wrote it (the dot's actor), which suffices to
-// distinguish the versions of an item.
+// Dots formats version identifiers (dots) for display, as in "15:04:05.000.2@a1b2c3". The parts are
+// the time, the clock's logical counter, and the first six hex digits of the writer ID (Dot.Actor).
+// That is enough to distinguish the versions of one item.
 func Dots(versions []client.Dot) string {
 	if len(versions) == 0 {
 		return "none"

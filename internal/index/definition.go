@@ -1,8 +1,8 @@
 // Package index computes the terms of secondary indexes, without I/O.
 //
 // A term is the order-preserving encoding of the indexed fields of a JSON value. An entry is a term
-// followed by an item's key. Terms are stored on disk, so the mapping from values to terms is part of
-// the directory format.
+// followed by an item's key. Terms are stored on disk, so changing how values map to terms changes
+// the format of the data directory.
 package index
 
 import (
@@ -23,7 +23,7 @@ const (
 // Type determines which JSON values a field accepts, and their order.
 type Type int32
 
-// The field types. Their numbers are stored, and equal those of the gRPC API.
+// The field types. Their numeric values are persisted, and match the enum values in the gRPC API.
 const (
 	String Type = 1
 	Number Type = 2 // a JSON number, or a string that contains one
@@ -36,7 +36,7 @@ type Field struct {
 	Type    Type
 }
 
-// Definition is a validated list of fields. It is immutable.
+// Definition is the validated list of fields that make up a secondary index. It is immutable.
 type Definition struct {
 	fields []Field
 	paths  [][]string // the unescaped segments of each pointer

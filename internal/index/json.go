@@ -13,18 +13,20 @@ import (
 // maxDepth bounds the nesting of an indexed value, and thus the scanner's recursion.
 const maxDepth = 1000
 
-// invalid is the position that the scanning functions return after a syntax error. Otherwise they
-// return the position after the element that they scanned.
+// The scanning functions in this file return the offset just past the JSON element that they
+// scanned. After a syntax error, they return invalid instead.
 const invalid = -1
 
-// fieldSet is a bit set of positions in Definition.fields.
+// fieldSet is a set of indexed fields. Bit i stands for Definition.fields[i].
 type fieldSet uint8
 
 func (f fieldSet) first() int { return bits.TrailingZeros8(uint8(f)) }
 
-// scanner validates a JSON document and locates fields in one pass. It runs for every write on every
-// replica, where encoding/json would be too slow. As in that package, the last duplicate key wins.
+// scanner validates a JSON document and locates the indexed fields in one pass. It runs for every
+// write on every replica, so encoding/json would be too slow. If an object repeats a key, the last
+// occurrence wins, as in encoding/json.
 type scanner struct {
+	// paths holds the JSON Pointer of each indexed field, split into segments.
 	paths [][]string
 	found [MaxFields][]byte // the JSON text of each field, or nil
 }
@@ -36,7 +38,8 @@ func (s *scanner) scan(b []byte) bool {
 	return end != invalid && skipSpace(b, end) == len(b)
 }
 
-// value scans the value at i. wanted holds the fields whose paths lead to or through that value.
+// value scans the JSON value that starts at b[i]. wanted is the set of indexed fields whose paths
+// point to this value or to something nested in it.
 func (s *scanner) value(b []byte, i, depth int, wanted fieldSet) (end int) {
 	switch byteAt(b, i) {
 	case '"':
@@ -94,7 +97,8 @@ func (s *scanner) container(b []byte, i, depth int, wanted fieldSet, closer byte
 	}
 }
 
-// key scans an object's key and colon, and returns the wanted fields that continue with that key.
+// key scans an object key and the colon after it. It returns the offset of the key's value, and the
+// subset of wanted whose next path segment equals the key.
 func (s *scanner) key(b []byte, i, depth int, wanted fieldSet) (end int, inner fieldSet) {
 	if byteAt(b, i) != '"' {
 		return invalid, 0
@@ -111,7 +115,8 @@ func (s *scanner) key(b []byte, i, depth int, wanted fieldSet) (end int, inner f
 	return skipSpace(b, end+1), inner
 }
 
-// descend returns the wanted fields whose next segment is name, and clears their earlier matches.
+// descend returns the fields in wanted whose path segment at depth equals name. It discards any
+// text already found for these fields, so that the last of several duplicate keys wins.
 func (s *scanner) descend(wanted fieldSet, depth int, name []byte) (inner fieldSet) {
 	for ; wanted != 0; wanted &= wanted - 1 {
 		if f := wanted.first(); depth < len(s.paths[f]) && s.paths[f][depth] == string(name) {
@@ -121,7 +126,8 @@ func (s *scanner) descend(wanted fieldSet, depth int, name []byte) (inner fieldS
 	return inner
 }
 
-// byteAt returns 0, which is invalid everywhere in JSON, beyond the end of b.
+// byteAt returns b[i], or 0 if i is out of range. A zero byte is never valid JSON, so callers need
+// no separate bounds check.
 func byteAt(b []byte, i int) byte {
 	if uint(i) < uint(len(b)) {
 		return b[i]
@@ -149,7 +155,9 @@ func skipPlain(b []byte, i int) int {
 	const ones = 0x0101010101010101
 	for ; i+8 <= len(b); i += 8 {
 		w := binary.LittleEndian.Uint64(b[i:])
-		// Subtracting n from an ASCII byte sets its high bit if the byte is less than n.
+		// Test all eight bytes at once. Subtracting n from an ASCII byte sets the high bit if the
+		// byte is less than n. Subtracting ' ' thus finds control characters. XOR turns a quote or
+		// backslash into zero, which subtracting 1 then finds. "&^ w" excludes non-ASCII bytes.
 		special := ((w - ones*' ') | ((w ^ ones*'"') - ones) | ((w ^ ones*'\\') - ones)) &^ w & (ones * 0x80)
 		if special != 0 {
 			return i + bits.TrailingZeros64(special)/8

@@ -7,8 +7,9 @@ import (
 	"slices"
 )
 
-// Condition selects terms by the unquoted text of their fields. From, To and Prefix apply to the
-// first field that Equal does not cover.
+// Condition is the filter of an index query. Equal holds exact values for the leading fields of the
+// index. From, To and Prefix restrict the next field. All values are plain text, without JSON
+// quoting.
 type Condition struct {
 	Equal    []string
 	From, To *Bound
@@ -21,8 +22,8 @@ type Bound struct {
 	Exclusive bool
 }
 
-// Range is the interval [Start, End) of entries, and the direction in which to read it. An empty End
-// is unbounded.
+// Range is an interval [Start, End) of index entries, with a scan direction. An empty End means
+// that there is no upper bound.
 type Range struct {
 	Start, End []byte
 	Reverse    bool
@@ -69,7 +70,9 @@ func (d *Definition) Range(c Condition) (r Range, err error) {
 		return r, fmt.Errorf("the query has conditions on %d fields, but the index has only %d", used, len(d.fields))
 	}
 	var base []byte
-	// extend returns base with one more field, or the successor of that prefix. It records the first error.
+	// base holds the encoded values of c.Equal. extend returns base followed by the encoding of
+	// text. If successor is true, it instead returns the first key after all keys with that prefix.
+	// extend stores its first error in err.
 	extend := func(field int, text string, successor bool) []byte {
 		out, fieldErr := d.fields[field].appendValue(slices.Clip(base), text)
 		if err = cmp.Or(err, fieldErr); successor {
@@ -97,7 +100,8 @@ func (d *Definition) Range(c Condition) (r Range, err error) {
 	return r, err
 }
 
-// appendValue is appendField for a value in a query.
+// appendValue appends the encoding of text, a value that a query supplies for field f. It returns
+// an error for the user if text has the wrong type or is too long.
 func (f Field) appendValue(dst []byte, text string) ([]byte, error) {
 	if len(text) <= maxRawFieldBytes {
 		switch out, ok := appendField(dst, f.Type, []byte(text)); {
@@ -113,7 +117,8 @@ func (f Field) appendValue(dst []byte, text string) ([]byte, error) {
 		f.Pointer, MaxTermBytes)
 }
 
-// prefixEnd returns the smallest string above all strings with the prefix, or nil if there is none.
+// prefixEnd returns the smallest key that is greater than every key starting with prefix, or nil if
+// there is no such key.
 func prefixEnd(prefix []byte) []byte {
 	for i, c := range slices.Backward(prefix) {
 		if c != 0xff {

@@ -8,18 +8,21 @@ import (
 	"strconv"
 )
 
-// Fields are escaped like the parts of a storage key, so a field sorts before its extensions.
+// Within a term, each field has its zero bytes escaped and ends with a terminator, as in storage
+// keys. The terminator sorts before any content, so "a" sorts before "ab" whatever field follows.
 const (
 	escapedZero = "\x00\xff"
 	terminator  = "\x00\x01"
 )
 
-// maxRawFieldBytes bounds the JSON text of a field before it is decoded. An escape sequence takes
-// six bytes per character, and base64 four characters per three bytes.
+// maxRawFieldBytes limits the JSON text of a field before it is decoded. In the worst case, one
+// byte of a term takes 8 bytes of JSON: base64 needs 4/3 characters per byte, and each character
+// can be written as a 6-byte \uXXXX escape.
 const maxRawFieldBytes = 8 * MaxTermBytes
 
-// AppendTerm appends the term of value to dst. It returns dst and false if the value has no term: it
-// is not JSON, a field is missing or has another type, or the term is too long.
+// AppendTerm appends the index term of value (the encoding of its indexed fields) to dst. It
+// returns dst and false if the value cannot be indexed: the value is not JSON, a field is missing
+// or has the wrong type, or the term is too long.
 func (d *Definition) AppendTerm(dst, value []byte) (_ []byte, ok bool) {
 	s := scanner{paths: d.paths}
 	if !s.scan(value) {
@@ -43,7 +46,8 @@ func (d *Definition) AppendTerm(dst, value []byte) (_ []byte, ok bool) {
 	return out, true
 }
 
-// SplitEntry splits an entry into its term and its item's key, which alias it.
+// SplitEntry splits an index entry into the term (the encoded fields) and the item key. Both
+// results are subslices of entry.
 func (d *Definition) SplitEntry(entry []byte) (term, key []byte, ok bool) {
 	key = entry
 	for range d.fields {
@@ -54,7 +58,8 @@ func (d *Definition) SplitEntry(entry []byte) (term, key []byte, ok bool) {
 	return entry[:len(entry)-len(key)], key, true
 }
 
-// appendField appends the encoding of a field's unquoted text, and reports whether it has type t.
+// appendField encodes text, the unquoted value of a field, and appends the result to dst. ok is
+// false if text is not a valid value of type t.
 func appendField(dst []byte, t Type, text []byte) (_ []byte, ok bool) {
 	var buf [64]byte
 	switch t {
@@ -84,9 +89,10 @@ const (
 	positive = 3
 )
 
-// appendNumber encodes a JSON number so that byte order is numeric order: the sign, the biased
-// exponent of the first significant digit, the significant digits, and a byte below all digits. In
-// a negative number, the bytes after the sign are inverted.
+// appendNumber encodes a JSON number so that byte order equals numeric order. The encoding has four
+// parts: a sign byte, the biased decimal exponent of the first significant digit, the significant
+// digits, and an end byte that sorts before every digit. For a negative number, the bytes after the
+// sign are inverted, so that larger magnitudes sort first.
 func appendNumber(dst, text []byte) (_ []byte, ok bool) {
 	if numberEnd(text, 0) != len(text) {
 		return nil, false
@@ -94,7 +100,8 @@ func appendNumber(dst, text []byte) (_ []byte, ok bool) {
 	text, isNegative := bytes.CutPrefix(text, []byte("-"))
 	var exponent int64
 	if i := bytes.IndexAny(text, "eE"); i >= 0 {
-		exponent, _ = strconv.ParseInt(string(text[i+1:]), 10, 32) // saturates, and fails the check below
+		// On overflow, ParseInt returns the nearest int32, which fails the range check below.
+		exponent, _ = strconv.ParseInt(string(text[i+1:]), 10, 32)
 		text = text[:i]
 	}
 	whole, fraction, _ := bytes.Cut(text, []byte("."))

@@ -14,15 +14,16 @@ import (
 	"github.com/starling-db/starling/internal/security/identity"
 )
 
-// Suffixes that turn the release name into the names of its Secrets. The CA has a Secret of its
-// own, which no pod mounts.
+// The name of each Secret is the Helm release name plus one of these suffixes. The CA is kept in a
+// separate Secret, which no pod mounts.
 const (
 	caSuffix    = "-ca"
 	nodeSuffix  = "-node-tls"
 	adminSuffix = "-admin-tls"
 )
 
-// certificateTTL is the lifetime of an issued certificate. It is renewed after two thirds of that.
+// certificateTTL is the lifetime of an issued certificate. A certificate is renewed after two
+// thirds of its lifetime.
 const certificateTTL = 365 * 24 * time.Hour
 
 // CertificateOptions describe the certificates of a release.
@@ -77,8 +78,12 @@ func (c *Controller) reconcileCertificates(ctx context.Context, now time.Time) e
 	return nil
 }
 
-// refreshCertificate updates files, the data of a Secret, so that it holds the trusted CAs of ca
-// and a current certificate from ca's key. It reports whether it changed files.
+// refreshCertificate brings a certificate's Secret up to date and reports whether it changed
+// anything. files is the data of that Secret, and ca is the data of the CA's Secret.
+//
+// It copies the trusted CA certificates into files. It also issues a new certificate if the old one
+// is missing or unreadable, was signed by another CA, is due for renewal, or does not cover all
+// hosts.
 func refreshCertificate(
 	files, ca map[string][]byte, name identity.Name, hosts []string, now time.Time,
 ) (changed bool, err error) {
@@ -116,7 +121,8 @@ func (c *Controller) getSecret(ctx context.Context, suffix string) (secret, erro
 	return s, err
 }
 
-// putSecret stores a Secret from getSecret. It fails if the Secret has changed in the meantime.
+// putSecret creates or updates a Secret that getSecret returned. It fails if another writer has
+// changed the Secret since getSecret read it.
 func (c *Controller) putSecret(ctx context.Context, s secret) (err error) {
 	if s.Metadata.UID == "" {
 		err = c.api.call(ctx, http.MethodPost, coreAPI, "secrets", s, nil)

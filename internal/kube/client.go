@@ -85,8 +85,9 @@ const (
 	batchAPI = "/apis/batch/v1"
 )
 
-// call sends a request for a resource in the client's namespace. It encodes in as the request body
-// and decodes the response into out; either may be nil. A PATCH is a JSON merge patch.
+// call sends a request for a resource in the client's namespace. The parameter "in" is the JSON
+// request body, and "out" receives the decoded response. Either may be nil. A PATCH request is sent
+// as a JSON merge patch.
 func (c *Client) call(ctx context.Context, method, api, resource string, in, out any) error {
 	var body bytes.Buffer
 	if in != nil {
@@ -128,7 +129,8 @@ func (c *Client) call(ctx context.Context, method, api, resource string, in, out
 	return nil
 }
 
-// list returns the objects of a resource type whose app.kubernetes.io/name label is name.
+// list returns the objects of the given resource type that have the label
+// app.kubernetes.io/name=<name>.
 func list[T any](ctx context.Context, c *Client, api, resource, name string) ([]T, error) {
 	var out struct{ Items []T }
 	query := url.Values{"labelSelector": {nameLabel + "=" + name}}

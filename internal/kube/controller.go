@@ -34,8 +34,9 @@ type ControllerOptions struct {
 // Controller replaces the outdated pods of a release without taking down more than one node at a
 // time. It keeps no state of its own, so it can be restarted at any point.
 type Controller struct {
-	api    *Client
-	opts   ControllerOptions
+	api  *Client
+	opts ControllerOptions
+	// prober sends readiness probes directly to the nodes.
 	prober *http.Client
 	// pending describes what the rollout is waiting for. It is "" if the rollout is complete.
 	pending atomic.Pointer[string]
@@ -138,8 +139,8 @@ func describeWait(pods []rolloutPod) string {
 	return "waiting for " + strings.Join(names, ", ") + " to become ready and reach the other nodes" + advice
 }
 
-// inspect returns the pods that the StatefulSets should have, with the highest ordinal of each
-// StatefulSet first.
+// inspect returns the state of every pod that the StatefulSets should have, including pods that do
+// not exist yet. The pods of each StatefulSet are in descending order of ordinal.
 func (c *Controller) inspect(ctx context.Context, sets []statefulSet, pods []pod) (out []rolloutPod) {
 	byName := make(map[string]*pod, len(pods))
 	for i := range pods {
@@ -176,9 +177,10 @@ func health(p *pod) podHealth {
 	return unready
 }
 
-// refineHealth asks a node for what its pod's status does not show. An unready node may serve no
-// requests at all. A ready node may be cut off from the cluster, for example by a revision with the
-// wrong CA, which must not spread to the next pod.
+// refineHealth probes the node in pod p to correct h, the health derived from the pod's status. An
+// unready pod becomes down if its node reports that it serves no requests at all. A ready pod
+// becomes unready if its node is cut off from the cluster. This stops a bad revision, such as one
+// with the wrong CA, from spreading to the next pod.
 //
 // A node that does not answer counts as unready, because it is not known to be either down or
 // connected. The error explains why a ready pod counts as unready.
@@ -198,8 +200,8 @@ func (c *Controller) refineHealth(ctx context.Context, p *pod, h podHealth) (pod
 
 var errUnavailable = errors.New("status 503")
 
-// probe returns nil if a node passes a probe. The error wraps errUnavailable if the node answers
-// negatively.
+// probe sends a GET request for path to the node in pod p, and returns nil on status 200. On status
+// 503, the error wraps errUnavailable.
 func (c *Controller) probe(ctx context.Context, p *pod, path string) error {
 	req, err := http.NewRequestWithContext(ctx, http.MethodGet, p.httpURL()+path, nil)
 	if err != nil {

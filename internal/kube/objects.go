@@ -9,13 +9,14 @@ import (
 // The types in this file declare only the fields of Kubernetes objects that the package uses.
 
 const (
-	// nameLabel has the release name as its value on the release's StatefulSets and their pods.
+	// nameLabel is set to the Helm release name on the release's StatefulSets and their pods.
 	nameLabel = "app.kubernetes.io/name"
 	// revisionLabel names the StatefulSet revision from which a pod was created.
 	revisionLabel = "controller-revision-hash"
 	// nodeContainer is the name of the container that runs the server.
 	nodeContainer = "starling"
-	onDelete      = "OnDelete"
+	// onDelete is the update strategy under which Kubernetes updates a pod only once it is deleted.
+	onDelete = "OnDelete"
 )
 
 type objectMeta struct {

@@ -9,10 +9,10 @@ import (
 	"github.com/starling-db/starling/internal/workers"
 )
 
-// Prepare runs before Helm applies a revision of a release. The revision has the given
-// StatefulSets, each with the given number of replicas. Prepare returns the future size of each
-// existing StatefulSet if any of them will lose pods, and nil otherwise. The nodes in those pods
-// must leave the cluster before the revision is applied.
+// Prepare runs before Helm applies a new revision of a release. names lists the StatefulSets of the
+// new revision, and replicas is the number of pods in each. If the revision removes any pods,
+// Prepare returns the future size of every StatefulSet by name. The nodes in the removed pods must
+// leave the cluster before the revision is applied. If no pod is removed, Prepare returns nil.
 //
 // Prepare needs no running node, so that it does not block a revision that repairs a release.
 func Prepare(ctx context.Context, api *Client, release string, names []string, replicas int) (map[string]int, error) {
@@ -42,9 +42,10 @@ func shrinkTarget(sets []statefulSet, names []string, replicas int) map[string]i
 	return target
 }
 
-// stopJoinJobs deletes the Jobs that add the nodes of earlier revisions, and waits until their pods
-// are gone. Such a Job could otherwise add a node whose pod is about to be deleted. Helm deletes
-// the Job only afterward, and never if its revision failed.
+// stopJoinJobs deletes the join Jobs of earlier revisions, and waits until their pods are gone. A
+// join Job adds nodes to the cluster, so a leftover Job could add a node whose pod is about to be
+// deleted. Helm's own cleanup comes too late to prevent that, and skips the Jobs of failed
+// revisions.
 func stopJoinJobs(ctx context.Context, api *Client, release string) error {
 	for {
 		jobs, err := list[job](ctx, api, batchAPI, "jobs", release+"-scale")

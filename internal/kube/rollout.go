@@ -35,9 +35,10 @@ type rolloutStep struct {
 
 // nextRolloutStep decides which pods to replace, given all pods of a release in rollout order.
 //
-// The invariant is that a node that may be serving is stopped only while all other pods are ready.
-// Outdated pods that are down are replaced at once, so that a new revision can repair a broken one.
-// If several pods are unready, the rollout waits, because those nodes may form a quorum.
+// Invariant: if a node might be serving requests, it is stopped only while all other pods are
+// ready. Outdated pods that are down are replaced at once, so that a new revision can repair a
+// broken release. If several pods are unready, the rollout waits, because their nodes may still
+// form a quorum.
 func nextRolloutStep(pods []rolloutPod) (step rolloutStep) {
 	var notReady []rolloutPod
 	for _, p := range pods {

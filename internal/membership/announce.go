@@ -11,8 +11,8 @@ import (
 	"github.com/starling-db/starling/internal/workers"
 )
 
-// ScheduleMetaUpdate schedules a call to GossipMeta and a broadcast of the result. It never blocks
-// and may be called from any goroutine.
+// ScheduleMetaUpdate asks a background goroutine to fetch this node's metadata from
+// LocalNode.GossipMeta and broadcast it. It never blocks and may be called from any goroutine.
 func (m *Membership) ScheduleMetaUpdate() {
 	workers.Notify(m.metaUpdateCh) // coalesces with a pending update
 }
@@ -92,10 +92,13 @@ func (m *Membership) announceLoop(ctx context.Context) {
 	}
 }
 
-// publishMeta passes the encoded metadata to memberlist and reports whether it took effect.
-// UpdateNode allocates an incarnation number before taking its lock. If this node refutes a
-// suspicion in between, the refutation has the higher number and the update is silently dropped.
-// The caller must then retry, or memberlist keeps gossiping the old metadata.
+// publishMeta passes the encoded metadata to memberlist and reports whether the update took effect.
+// If not, the caller must retry, or memberlist keeps gossiping the old metadata.
+//
+// An update can be lost to a race in memberlist. UpdateNode allocates an incarnation number (the
+// version of this node's state) before it takes its lock. In between, this node may refute a peer's
+// suspicion that it has failed. The refutation gets a higher number, so memberlist silently drops
+// the update as stale.
 func (m *Membership) publishMeta() (taken bool) {
 	// UpdateNode blocks until the broadcast is sent, so changes made in the meantime are combined
 	// into one update. If memberlist drops the update, the call blocks for the full timeout.

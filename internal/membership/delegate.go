@@ -13,9 +13,9 @@ import (
 	"github.com/starling-db/starling/ring"
 )
 
-// delegate implements memberlist's callbacks. Most run under memberlist's node lock, so they must
-// not call memberlist, block, or take a lock that is held while blocking. Events are queued in the
-// inbox instead.
+// delegate implements memberlist's callbacks. Most callbacks run under memberlist's node lock. They
+// therefore must not call memberlist, block, or take a lock whose holder might block. Instead they
+// queue events in Membership.inbox for dispatchLoop.
 type delegate Membership
 
 // NodeMeta returns this node's metadata.
@@ -56,9 +56,9 @@ func (d *delegate) NotifyAlive(n *memberlist.Node) error {
 	return err
 }
 
-// NotifyMerge validates a peer's member list during a join. It rejects the merge if the list has an
-// invalid or foreign node and no node of this cluster. Foreign nodes in an otherwise valid list are
-// rejected individually by NotifyAlive.
+// NotifyMerge validates a peer's member list during a join. If the list contains a valid node of
+// this cluster, the merge proceeds, and NotifyAlive rejects any bad entries individually.
+// Otherwise, a single node that is invalid or belongs to another cluster makes the merge fail.
 func (d *delegate) NotifyMerge(peers []*memberlist.Node) error {
 	var foreignErr error
 	for _, n := range peers {
@@ -116,9 +116,9 @@ func (d *delegate) NotifyConflict(existing, other *memberlist.Node) {
 	if existing.Name != d.opts.ID.String() {
 		return
 	}
-	// Either peers still know this node's previous address, or another process runs on a copy of
-	// its data. In the first case this node must keep rejoining, because peers ignore the new
-	// address until they have declared the old one dead.
+	// Another address claims this node's ID. Either this node has changed its address, or another
+	// process runs on a copy of its data directory. After an address change, peers ignore the new
+	// address until they have declared the old address dead, so this node must keep rejoining.
 	d.conflictRoundsLeft.Store(maxConflictRounds)
 	workers.Notify(d.conflictCh)
 }

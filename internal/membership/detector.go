@@ -18,9 +18,10 @@ type Detector struct {
 	opts DetectorOptions
 	// nodes is copy-on-write: it is replaced under mu when a node is added.
 	nodes atomic.Pointer[map[ring.NodeID]*nodeHealth]
-	// lastTickNanos is the time of the last Tick, and graceUntil the end of the grace period after
-	// a pause of this process (see inStallGracePeriod). Both are in nanoseconds since start, which
-	// keeps them monotonic.
+	// start is when the Detector was created. lastTickNanos is the time of the last Tick.
+	// graceUntil is the end of the grace period after a stall of this process (see
+	// inStallGracePeriod). Both are stored as nanoseconds since start, so that they follow the
+	// monotonic clock.
 	start                     time.Time
 	lastTickNanos, graceUntil atomic.Int64
 	numStalls                 atomic.Uint64
@@ -48,9 +49,9 @@ type nodeHealth struct {
 	// lastReplyNanos is the time of the last reply in nanoseconds since Detector.start, or the
 	// constant noReply if there was no reply or a connection has failed since then.
 	lastReplyNanos atomic.Int64
-	// nextProbeTime is when a Suspect node is pinged next: the backoff duration, with jitter, after
-	// the previous probe ended. probing is set while a probe is in flight. recoveredAt is when a
-	// reply last cleared a suspicion.
+	// nextProbeTime is when a Suspect node will be pinged next. It is the end of the previous probe
+	// plus backoff, with jitter. recoveredAt is when a reply last changed the node from Suspect to
+	// Alive. probing is true while a probe is in flight.
 	nextProbeTime, recoveredAt time.Time
 	backoff                    time.Duration
 	probing                    bool
@@ -66,8 +67,9 @@ func NewDetector(o DetectorOptions) *Detector {
 	return d
 }
 
-// Subscribe registers f to be called for every state change, serially and in order. f runs on a
-// goroutine that is updating the detector, so it must be fast and must not block.
+// Subscribe registers a callback for all state changes. Changes are delivered one at a time, in
+// order. The callback runs on a goroutine that is updating the detector, so it must be fast and
+// must not block.
 func (d *Detector) Subscribe(f func(Change)) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
@@ -145,9 +147,9 @@ func (d *Detector) setState(id ring.NodeID, h *nodeHealth, to State, reason stri
 	d.pendingChanges = append(d.pendingChanges, Change{Node: id, From: from, To: to, Reason: reason})
 }
 
-// updateAndNotify runs f with d.mu held and then delivers the queued changes. Only one goroutine
-// delivers at a time and it drains the queue, so subscribers see changes in order although they run
-// without the lock.
+// updateAndNotify runs the update function f with d.mu held, and then delivers the queued state
+// changes to subscribers. Subscribers run without the lock. They still see changes in order,
+// because only one goroutine at a time drains the queue.
 func (d *Detector) updateAndNotify(f func()) {
 	d.mu.Lock()
 	defer d.mu.Unlock()

@@ -36,9 +36,9 @@ func (d *Detector) Run(ctx context.Context, ping func(context.Context, ring.Node
 	}
 }
 
-// Tick detects stalls of this process (such as a long GC pause). Once the grace period after a
-// stall is over, it marks as Dead the nodes that gossip declared dead during that period. Tick
-// should be called several times a second.
+// Tick detects stalls of this process, such as a long GC pause. During the grace period after a
+// stall, gossip's reports of dead nodes are deferred. Tick applies those reports once the period is
+// over. It should be called several times a second.
 func (d *Detector) Tick() {
 	now := d.opts.Now()
 	stalled := d.inStallGracePeriod(now)
@@ -59,10 +59,12 @@ func (d *Detector) Tick() {
 // NumStalls returns the number of detected stalls of this process.
 func (d *Detector) NumStalls() uint64 { return d.numStalls.Load() }
 
-// inStallGracePeriod reports whether this process is in the grace period after a stall (SIGSTOP, a
-// long GC pause, CPU starvation), when apparent failures of peers are probably caused by the stall.
-// It detects a new stall itself instead of relying on Tick, because after a pause an overdue timer
-// may report a failure before the next Tick runs.
+// inStallGracePeriod reports whether this process stalled within the last stallGrace, for example
+// because of SIGSTOP, a long GC pause or CPU starvation. In that period, apparent failures of peers
+// are probably caused by the stall.
+//
+// Every call checks for a new stall. Checking only in Tick would be too late, because an overdue
+// timer may report a failure before the first Tick after the stall.
 func (d *Detector) inStallGracePeriod(now time.Time) bool {
 	at := int64(now.Sub(d.start))
 	ticked := d.lastTickNanos.Load()
@@ -74,8 +76,9 @@ func (d *Detector) inStallGracePeriod(now time.Time) bool {
 	return at < d.graceUntil.Load()
 }
 
-// OnGossipAlive records that gossip considers a node alive. It clears Dead and Left but not
-// Suspect, because a third node reaching the peer does not show that this node can.
+// OnGossipAlive records that gossip considers a peer alive. A Dead or Left peer becomes Alive. A
+// Suspect peer stays Suspect, because gossip shows only that some node can reach the peer, not that
+// this node can.
 func (d *Detector) OnGossipAlive(id ring.NodeID) {
 	if id == d.opts.Self {
 		return

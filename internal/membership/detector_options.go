@@ -15,10 +15,11 @@ type DetectorOptions struct {
 	Now func() time.Time
 	// Rand is the source of probe jitter. The default is randomly seeded.
 	Rand *rand.Rand
-	// SlowReplyThreshold is the latency above which a reply does not reset the node's count of
-	// consecutive timeouts, which is what makes a node Suspect. A reply during a probe always
-	// resets the count. SlowReplyThreshold should match the time after which callers report a
-	// Timeout. The default is 100 ms.
+	// SlowReplyThreshold is the latency above which a reply counts as slow. It should match the
+	// time after which callers report a Timeout. The default is 100 ms.
+	//
+	// Consecutive timeouts make a node Suspect. A fast reply resets the timeout count. A slow reply
+	// resets the count only while the node is being probed.
 	SlowReplyThreshold time.Duration
 }
 
@@ -27,9 +28,9 @@ const (
 	timeoutsToSuspect = 2
 	// responsiveWindow is the maximum age of the last reply for a node to be Responsive.
 	responsiveWindow = 2 * time.Second
-	// The interval between probes of a suspect doubles from minBackoff to maxBackoff. A node that
-	// fails again within relapseWindow of recovering resumes its previous backoff, so that a slow
-	// node that passes every probe is still avoided most of the time.
+	// The interval between probes of a Suspect node doubles from minBackoff to maxBackoff. If the
+	// node recovers but fails again within relapseWindow, the interval keeps growing instead of
+	// starting over. A slow node is thus avoided most of the time, even if it passes every probe.
 	minBackoff, maxBackoff, relapseWindow = 200 * time.Millisecond, 2 * time.Second, 10 * time.Second
 	// stallThreshold is the gap between ticks above which this process is considered to have
 	// stalled.

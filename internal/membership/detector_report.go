@@ -87,9 +87,9 @@ func (d *Detector) jitter(pause time.Duration) time.Duration {
 	return pause*3/4 + time.Duration(d.opts.Rand.Int64N(int64(pause/2)+1))
 }
 
-// ClaimDueProbes returns the suspects that are due for a probe and marks them as being probed. The
-// caller must ping each one and Report the outcome. A node is not returned again until then and,
-// after a failure, until its backoff has elapsed.
+// ClaimDueProbes returns the Suspect nodes that are due for a probe, and marks them as being
+// probed. The caller must ping each node and pass the outcome to Report. A node is not returned
+// again while its probe is in flight, or during the backoff after a failed probe.
 func (d *Detector) ClaimDueProbes() []ring.NodeID {
 	now := d.opts.Now()
 	d.mu.Lock()

@@ -17,8 +17,9 @@ import (
 )
 
 const (
-	// labelPrefix starts the label, the header with the cluster name on every gossip packet and
-	// stream. The prefix distinguishes gossip of other Starling clusters from unrelated traffic.
+	// Every gossip packet and stream starts with a label, which is labelPrefix followed by the
+	// cluster name. The prefix distinguishes gossip of other Starling clusters from unrelated
+	// traffic.
 	labelPrefix = "starling:"
 	// maxStreams limits inbound streams. Excess streams are closed immediately.
 	maxStreams = 128
@@ -45,9 +46,9 @@ type filteringTransport struct {
 	streams     chan net.Conn
 	streamSlots chan struct{}
 
-	// Shutdown first closes the closing channel, which stops delivery to memberlist, and later the
-	// closed channel, which stops packetLoop and streamLoop. In between, the loops discard input,
-	// because the inner transport's Shutdown blocks until its pending deliveries are received.
+	// Shutdown has two phases. close(closing) stops delivery to memberlist, and close(closed) stops
+	// packetLoop and streamLoop. In between, the loops keep receiving and discarding input, because
+	// the inner transport cannot shut down until its pending input has been received.
 	shutdownOnce    sync.Once
 	closing, closed chan struct{}
 	wg              sync.WaitGroup
@@ -254,7 +255,7 @@ func (g *filteringTransport) Shutdown() error {
 		close(g.closed)
 		g.mu.Lock()
 		for c := range g.conns {
-			_ = c.Conn.Close() // the stream's user gets an error and frees its slot
+			_ = c.Conn.Close() // the goroutine that reads the stream fails and frees the slot
 		}
 		g.mu.Unlock()
 		g.wg.Wait()

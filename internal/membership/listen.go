@@ -52,7 +52,8 @@ func Listen(ctx context.Context, bind string, logger *slog.Logger) (memberlist.T
 	return nil, "", fmt.Errorf("gossip: %w", err)
 }
 
-// wildcardAddress returns the wildcard address: that of IPv6, or of IPv4 if the kernel lacks IPv6.
+// wildcardAddress returns the address that listens on all interfaces: "::", or "0.0.0.0" if the
+// kernel lacks IPv6.
 func wildcardAddress(ctx context.Context) (netip.Addr, error) {
 	l, err := new(net.ListenConfig).Listen(ctx, "tcp", ":0")
 	if err != nil {
@@ -127,8 +128,9 @@ func resolveOne(
 	return ips[0], nil
 }
 
-// newLogAdapter forwards memberlist's log to logger, lowering each level by one, down to debug.
-// memberlist logs an error for every unresponsive peer, which is routine for a failure detector.
+// newLogAdapter forwards memberlist's log to logger at reduced severity: errors become warnings,
+// warnings become info, and info becomes debug. The reason is that memberlist logs an error for
+// every unresponsive peer, which is routine for a failure detector.
 func newLogAdapter(logger *slog.Logger) *log.Logger {
 	if logger == nil {
 		logger = slog.New(slog.DiscardHandler)

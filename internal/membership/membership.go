@@ -30,18 +30,20 @@ type Membership struct {
 	// ownAliveHook is set only by tests. It runs when memberlist processes an alive message about
 	// this node. If it returns an error, memberlist drops the message.
 	ownAliveHook atomic.Pointer[func() error]
-	// metaUpdateCh and leave ask announceLoop to broadcast the metadata or a departure.
+	// metaUpdateCh asks announceLoop to broadcast this node's metadata. leaveCh asks it to
+	// broadcast that this node is leaving.
 	metaUpdateCh chan struct{}
 	leaveCh      chan leaveRequest
 	// conflictCh notifies rejoinLoop of an address conflict. rejoinTrigger makes rejoinLoop retry
 	// soon and reset its backoff.
 	conflictCh, rejoinTrigger chan struct{}
-	// conflictRoundsLeft is the number of remaining rejoin rounds in which this node announces
-	// itself because a peer still has its previous address.
+	// conflictRoundsLeft is set when a peer reports a different address for this node's ID. For
+	// that many more rounds, rejoinLoop also contacts live peers to announce the current address.
 	conflictRoundsLeft atomic.Int32
 
 	numRefusedNodes, numAddressConflicts, numRejoins atomic.Uint64
 
+	// inbox holds memberlist's notifications until dispatchLoop processes them.
 	inbox eventQueue
 	*Table
 
@@ -174,8 +176,8 @@ type Stats struct {
 	ForeignCluster, InvalidTraffic, ExcessStreams uint64
 	// RefusedNodes counts messages about nodes that had malformed metadata or failed validation.
 	RefusedNodes uint64
-	// AddressConflicts counts claims of one node ID by two addresses. They occur for a few seconds
-	// after an address change, or when two nodes run on copies of one data directory.
+	// AddressConflicts counts how often one node ID was seen at two addresses. Conflicts occur for
+	// a few seconds after an address change, or when two nodes run on copies of one data directory.
 	AddressConflicts uint64
 	// Rejoins counts successful attempts to contact a missing peer.
 	Rejoins uint64

@@ -19,16 +19,17 @@ import (
 // Gossip timing. In a five-node cluster within one datacenter or several nearby ones, a crashed
 // node is detected in two to four seconds.
 const (
-	// probeInterval is the interval between SWIM probes, each of one node. probeTimeout is how long
-	// to wait for a direct ack before probing indirectly.
+	// Every probeInterval, this node pings one peer (a SWIM probe). If no ack arrives within
+	// probeTimeout, it asks other nodes to ping that peer.
 	probeInterval, probeTimeout = 500 * time.Millisecond, 250 * time.Millisecond
-	// A node that gossip suspects of having failed has at least suspicionMult * max(1,
-	// log10(nodes)) * probeInterval to refute the suspicion.
+	// suspicionMult scales the time that a suspected node has to prove that it is alive. That time
+	// is at least suspicionMult * max(1, log10(nodes)) * probeInterval.
 	suspicionMult = 3
 	// gossipInterval is the interval between gossip rounds, and pushPullInterval between full state
 	// syncs with a random peer.
 	gossipInterval, pushPullInterval = 200 * time.Millisecond, 10 * time.Second
-	// streamTimeout limits connecting to a peer and a full state sync.
+	// streamTimeout is the timeout for opening a TCP connection to a peer. It is also the timeout
+	// for a full state sync with a peer.
 	streamTimeout = 3 * time.Second
 )
 
@@ -43,9 +44,9 @@ type LocalNode interface {
 type Roster interface {
 	// StoredGossipAddrs returns the addresses of previously known peers.
 	StoredGossipAddrs() []string
-	// ValidatePeer returns an error if a node must be rejected, for example for a foreign cluster
-	// ID or a known name with a different ID. It runs under memberlist's lock, so it must not block
-	// or call Membership.
+	// ValidatePeer returns an error if a node must be rejected, for example because it has another
+	// cluster's ID or uses another node's name. ValidatePeer runs under memberlist's lock, so it
+	// must not block or call Membership.
 	ValidatePeer(*pb.GossipMeta) error
 }
 
@@ -67,8 +68,9 @@ type Options struct {
 	// Advertise is the host:port that peers dial. A host name is resolved once. If empty, the
 	// address of Transport is used.
 	Advertise string
-	// Transport carries gossip; see Listen. Close shuts it down. So does a failed New, unless the
-	// options are invalid or Advertise cannot be resolved. Required.
+	// Transport carries gossip; see Listen. Required. Membership.Close shuts the transport down. If
+	// New fails, it also shuts the transport down, except when the options are invalid or Advertise
+	// cannot be resolved.
 	Transport memberlist.Transport
 
 	// TLS provides TLS for streams; if nil, they use plaintext. Packets are encrypted with the
@@ -148,10 +150,12 @@ func (e *MetaTooLongError) Error() string {
 		e.Size, e.Limit)
 }
 
-// fitMetaToSizeLimit validates meta and returns the metadata to gossip. If meta is too large,
-// fitMetaToSizeLimit omits the host of the HTTP address and then the feature level; peers find both
-// in the cluster metadata. Older releases gossip at most a listen address and no feature level, and
-// a node whose metadata fit the limit before an upgrade must still start after it.
+// fitMetaToSizeLimit validates meta and returns the metadata to gossip. If meta is too large, it
+// drops the host from the HTTP address. If that is not enough, it also drops the supported feature
+// level (the Knows field). Peers can find both in the cluster metadata.
+//
+// Older releases gossiped no feature level, and at most an HTTP listen address. Dropping the newer
+// data ensures that a node that fit the limit before an upgrade still starts afterward.
 func fitMetaToSizeLimit(id ring.NodeID, meta *pb.GossipMeta) (*pb.GossipMeta, error) {
 	err := checkMeta(id, meta)
 	if _, long := errors.AsType[*MetaTooLongError](err); long {
@@ -169,8 +173,9 @@ func fitMetaToSizeLimit(id ring.NodeID, meta *pb.GossipMeta) (*pb.GossipMeta, er
 	return meta, err
 }
 
-// checkMeta checks that meta belongs to node id and fits the size limit in the worst case, with a
-// cluster ID and maximal counters. A node must not start if its metadata could outgrow the limit.
+// checkMeta checks that meta belongs to node id and can never outgrow memberlist's size limit. It
+// measures the worst case, in which the cluster ID is set and all counters have their maximum
+// values. Oversized metadata is thus rejected at startup, not while the node is running.
 func checkMeta(id ring.NodeID, meta *pb.GossipMeta) error {
 	if string(meta.GetAttributes().GetId()) != string(id[:]) {
 		return fmt.Errorf("membership: the metadata is for node %x instead of node %s",

@@ -11,9 +11,9 @@ import (
 )
 
 const (
-	// The interval between rejoin rounds doubles from minRejoinInterval to maxRejoinInterval, or
-	// only to isolatedRejoinInterval while no peer is alive. Each interval has 50% jitter. In a
-	// round, the node tries to contact the known peers that are not alive.
+	// In each rejoin round, this node tries to contact the known peers that are not alive. The
+	// interval between rounds doubles from minRejoinInterval to maxRejoinInterval, with 50% jitter.
+	// While no peer is alive, the interval is capped at isolatedRejoinInterval.
 	minRejoinInterval      = 250 * time.Millisecond
 	maxRejoinInterval      = 10 * time.Second
 	isolatedRejoinInterval = 2 * time.Second
@@ -21,9 +21,9 @@ const (
 	// round.
 	rejoinConcurrency = 4
 	maxRejoinTargets  = 32
-	// After an address conflict, a node contacts conflictFanout live peers per round for
-	// maxConflictRounds rounds, conflictInterval apart. That outlasts the time that peers need to
-	// declare its previous address dead.
+	// If peers still know this node by a previous address, the node announces its new address to
+	// conflictFanout live peers per round. It does so for maxConflictRounds rounds, at most
+	// conflictInterval apart. That gives the peers time to declare the previous address dead.
 	conflictFanout    = 3
 	maxConflictRounds = 8
 	conflictInterval  = time.Second

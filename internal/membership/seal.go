@@ -36,8 +36,10 @@ const (
 type keyManager struct {
 	now func() time.Time
 
-	mu                   sync.Mutex
-	ownKeys, learnedKeys keyring.Ring // learnedKeys come from peers and are used while ownKeys is empty
+	mu sync.Mutex
+	// ownKeys come from this node's cluster metadata. learnedKeys come from peers, and are used
+	// only while ownKeys is empty.
+	ownKeys, learnedKeys keyring.Ring
 	policy               KeyPolicy
 	current              atomic.Pointer[cipherState] // while nil, all packets are dropped
 }
@@ -49,9 +51,10 @@ type KeyPolicy struct {
 	// Distribute enables sending the keys to peers over gossip streams. It requires that all
 	// streams use TLS.
 	Distribute bool
-	// LastUnsharedKeyTime is the last time that some node did not use the cluster's shared keys.
-	// AllNodesShareKeys is true if all nodes use those keys now. Unencrypted packets are accepted
-	// until KeyGracePeriod after LastUnsharedKeyTime, and always if AllNodesShareKeys is false.
+	// These fields determine when unencrypted packets start to be rejected. AllNodesShareKeys is
+	// true if every node now uses the cluster's shared keys. LastUnsharedKeyTime is the last time
+	// at which that was not the case. Unencrypted packets are accepted while AllNodesShareKeys is
+	// false, and for KeyGracePeriod after LastUnsharedKeyTime.
 	LastUnsharedKeyTime time.Time
 	AllNodesShareKeys   bool
 }
@@ -147,8 +150,8 @@ func (s *cipherState) encrypt(packet, body []byte) []byte {
 
 var errNotEncrypted = errors.New("the message is not encrypted with a key of this cluster")
 
-// decrypt returns the plaintext of body, the part of packet after the label. An unsealed body is
-// returned unchanged unless sealing is required.
+// decrypt returns the plaintext of body, which is the part of packet after the cluster label. An
+// unencrypted body is returned unchanged, or rejected if encryption is required.
 func (s *cipherState) decrypt(packet, body []byte) ([]byte, error) {
 	if len(body) == 0 || body[0] != encryptedPacketType {
 		if s.requireEncryption {

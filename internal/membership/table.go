@@ -34,8 +34,8 @@ type event struct {
 	meta  *pb.GossipMeta
 	addr  string
 	alive bool
-	// wasDown is set if this alive event replaced a queued event that reported the node as failed
-	// or left, so that subscribers still see the outage.
+	// wasDown is set if the node went down and came back before the first event was processed. The
+	// queue keeps only a node's latest event, so subscribers would otherwise miss the outage.
 	wasDown bool
 }
 
@@ -167,8 +167,8 @@ func (t *Table) removeDownNodes(before time.Time) {
 	maps.DeleteFunc(t.nodes, func(_ ring.NodeID, n Node) bool { return n.State != Alive && n.Since.Before(before) })
 }
 
-// Subscribe registers f to be called for every table change, serially and in order. f may call
-// Membership, but should be fast because it delays later events.
+// Subscribe registers a callback for all table changes. Changes are delivered one at a time, in
+// order. The callback may call Membership, but should be fast because it delays later events.
 func (t *Table) Subscribe(f func(Node)) {
 	t.mu.Lock()
 	defer t.mu.Unlock()

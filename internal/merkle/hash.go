@@ -8,8 +8,8 @@
 // height can be compared at any depth.
 //
 // Bellare and Micciancio analyze such additive hashes in "A New Paradigm for Collision-Free
-// Hashing" (EUROCRYPT 1997). The hash used here resists accidental collisions, which suffices for
-// replicas that miss writes, but not an attacker who chooses the input.
+// Hashing" (EUROCRYPT 1997). The hash used here resists accidental collisions, which is enough to
+// detect missed writes. It does not resist an attacker who chooses the input.
 package merkle
 
 import (
@@ -27,8 +27,9 @@ type Hash struct{ A, B uint64 }
 // HashSize is the encoded size of a [Hash] in bytes.
 const HashSize = 16
 
-// HashItem returns the hash of an item with the given key and state digest. Within one tree, the
-// keys must be prefix-free or the digests must all have the same length.
+// HashItem returns the hash of an item, given its key and a digest of its state. The two are
+// concatenated without a separator. To keep that unambiguous within a tree, either no key may be a
+// prefix of another, or all digests must have the same length.
 func HashItem(key, digest []byte) Hash {
 	a, b := murmur3.Sum128(slices.Concat(key, digest))
 	return Hash{a, b}

@@ -23,8 +23,8 @@ func New(bits int) *Tree {
 // SetLeaf sets the hash of leaf i.
 func (t *Tree) SetLeaf(i int, s Hash) { t.leaves[i] = s }
 
-// NodeHash returns the hash of node i of the 2^depth nodes at a depth. The root is at depth 0, and
-// the leaves are at the tree's height.
+// NodeHash returns the hash of the i-th tree node at the given depth, where 0 <= i < 2^depth. The
+// root is at depth 0, and the leaves are at depth t.height.
 func (t *Tree) NodeHash(depth, i int) Hash {
 	width := 1 << (t.height - depth)
 	var s Hash
@@ -34,8 +34,8 @@ func (t *Tree) NodeHash(depth, i int) Hash {
 	return s
 }
 
-// Descendants returns the hashes of the 2^levels descendants that are the given number of levels
-// below node i at depth.
+// Descendants takes the i-th tree node at the given depth, and returns the hashes of its 2^levels
+// descendants at depth+levels.
 func (t *Tree) Descendants(depth, i, levels int) []Hash {
 	hashes := make([]Hash, 1<<levels)
 	for c := range hashes {

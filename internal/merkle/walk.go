@@ -5,8 +5,8 @@ import (
 	"fmt"
 )
 
-// maxLevelsPerStep is the number of levels that a walk descends per step, which transfers 16 hashes
-// for each differing node.
+// maxLevelsPerStep is the number of tree levels that a Walk descends per round trip. The peer thus
+// sends 2^4 = 16 hashes for each differing tree node.
 const maxLevelsPerStep = 4
 
 // Walk finds the leaves that differ between two trees of equal height by breadth-first descent. The
@@ -22,8 +22,9 @@ type Walk struct {
 	maxNodes int
 }
 
-// NewWalk starts a walk of two trees of height bits whose roots differ. To bound its messages and
-// its result, the walk follows only the first maxNodes differing nodes per level (at least 1).
+// NewWalk starts comparing two trees whose root hashes differ. bits is the height of both trees. To
+// limit the size of its messages and its result, the walk follows only the first maxNodes differing
+// tree nodes per level. A maxNodes below 1 counts as 1.
 func NewWalk(bits, maxNodes int) *Walk {
 	return &Walk{height: bits, nodes: []int{0}, maxNodes: max(maxNodes, 1)}
 }

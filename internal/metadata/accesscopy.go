@@ -7,15 +7,17 @@ import (
 	pb "github.com/starling-db/starling/proto/starling/v1"
 )
 
-// outdatedSuffix is appended to the recorded name of the archived copy of the users and permissions
-// when that copy lacks a later change to them. A metadata merge keeps the greater name. The
-// suffixed name sorts after the plain one but before the names of later copies, so it stays until a
-// newer copy is recorded.
+// outdatedSuffix marks a users backup (an archived copy of the users and permissions) as outdated.
+// The cluster metadata records the name of the newest such backup. If users or permissions change
+// afterward, the suffix is appended to the recorded name.
+//
+// A metadata merge keeps the name that sorts last. The suffixed name sorts after the plain name but
+// before the names of later backups, so the mark stays until a newer backup is recorded.
 const outdatedSuffix = " outdated"
 
-// RecordUsersBackup stores the name of the newest archived copy of the users and permissions in the
-// cluster metadata. The metadata is archived too, so a restore can use the name to detect that this
-// copy is missing from the archive. The call has no effect if a newer copy is recorded.
+// RecordUsersBackup updates the cluster metadata with the name of the newest backup of the users
+// and permissions. The metadata is archived too, so a restore can detect that the named backup is
+// missing from the archive. The call has no effect if a newer backup is already recorded.
 func (m *Manager) RecordUsersBackup(ctx context.Context, name string) error {
 	_, err := m.update(ctx, func(cur *Document) (*Document, error) {
 		if name <= cur.wire.GetAccessCopy() {
@@ -26,15 +28,15 @@ func (m *Manager) RecordUsersBackup(ctx context.Context, name string) error {
 	return err
 }
 
-// MarkUsersBackupOutdated records that the named archived copy of the users and permissions lacks a
-// later change to them. The name is "" if there is no copy yet. The call has no effect if a newer
-// copy is recorded.
+// MarkUsersBackupOutdated records that users or permissions have changed since the named backup of
+// them was taken. name is "" if there is no backup yet. The call has no effect if a newer backup is
+// already recorded.
 func (m *Manager) MarkUsersBackupOutdated(ctx context.Context, name string) error {
 	return m.RecordUsersBackup(ctx, name+outdatedSuffix)
 }
 
-// UsersBackup returns the recorded name of the newest archived copy of the users and permissions,
-// or "" if there is none, and whether it is marked as outdated.
+// UsersBackup returns the name of the newest recorded backup of the users and permissions, or "" if
+// there is none. outdated is true if MarkUsersBackupOutdated has marked that backup.
 func (m *Manager) UsersBackup() (name string, outdated bool) {
 	return strings.CutSuffix(m.current.Load().doc.wire.GetAccessCopy(), outdatedSuffix)
 }

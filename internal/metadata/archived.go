@@ -71,8 +71,8 @@ func (a *Archived) Buckets() (out []ArchivedBucket) {
 	return out
 }
 
-// WasDroppedAtOrBefore reports whether this version of the metadata proves that b, which may come
-// from another version, was dropped at or before the timestamp at.
+// WasDroppedAtOrBefore reports whether this archived metadata proves that bucket b was dropped at
+// or before the given time. b may come from a different version of the metadata.
 func (a *Archived) WasDroppedAtOrBefore(b *pb.Bucket, at causal.HLC) bool {
 	e := a.wire.GetBuckets()[b.GetName()]
 	switch created := e.GetBucket().GetCreatedHlc(); {
@@ -96,8 +96,8 @@ func (a *Archived) RestoreEnded(b *Bucket) bool {
 	return false
 }
 
-// NextBucketID returns the ID that the next bucket with the same name as the given one would have,
-// or 0 if the document does not list the bucket.
+// NextBucketID returns the ID that the given bucket would get if it were dropped and recreated
+// under the same name. It returns 0 if the metadata does not list the bucket.
 func (a *Archived) NextBucketID(id uint64) uint64 {
 	for _, b := range a.buckets {
 		if b.entry.GetBucket().GetId() == id {

@@ -75,9 +75,10 @@ func mergeArchiving(a, b *pb.Archiving) *pb.Archiving {
 // ErrNotArchiving is returned for operations that require continuous backup while it is disabled.
 var ErrNotArchiving = errors.New("continuous backup is disabled; run starling backup enable first")
 
-// RequestFullBackup asks all nodes for a full backup that contains every write up to now, and returns
-// that time. The request is part of the cluster metadata, so it survives restarts and also reaches
-// nodes that are down. It returns a *UnsupportedFeatureError if a member would ignore the request.
+// RequestFullBackup asks all nodes for a full backup that contains every write up to now, and
+// returns the current timestamp. The request is part of the cluster metadata, so it survives
+// restarts and reaches down nodes when they return. The error is an *UnsupportedFeatureError if a
+// member runs an older release that would ignore the request.
 func (m *Manager) RequestFullBackup(ctx context.Context) (at causal.HLC, err error) {
 	_, err = m.update(ctx, func(cur *Document) (*Document, error) {
 		existing := cur.wire.GetArchiving()

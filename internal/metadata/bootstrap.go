@@ -14,14 +14,17 @@ import (
 	"github.com/starling-db/starling/ring"
 )
 
-// maxSendDecisionAttempts limits how often the bootstrap node sends the committed bootstrap
-// proposal to unresponsive members. They also learn of it through gossip.
+// maxSendDecisionAttempts limits how many times the bootstrap node sends the committed bootstrap
+// proposal to unresponsive members. Giving up is safe, because members also learn the result
+// through gossip.
 const maxSendDecisionAttempts = 40
 
-// Bootstrap bootstraps the cluster, or waits until MergeRemote receives an existing cluster's
-// metadata. It returns nil once this node belongs to a cluster and, on the bootstrap node, has sent
-// the committed proposal to the other members. It returns ctx.Err() if ctx ends first. Any other
-// error, such as a store failure, is fatal. Bootstrap must be called only once.
+// Bootstrap creates a new cluster, or waits until MergeRemote receives an existing cluster's
+// metadata. It returns nil once this node belongs to a cluster. Before returning, the bootstrap
+// node also sends the committed proposal to the other members.
+//
+// If ctx ends first, Bootstrap returns ctx.Err(). Any other error, such as a store failure, is
+// fatal. Bootstrap must be called only once.
 func (m *Manager) Bootstrap(ctx context.Context) error {
 	ticker := time.NewTicker(m.opts.BootstrapInterval)
 	defer ticker.Stop()

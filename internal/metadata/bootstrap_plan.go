@@ -17,10 +17,10 @@ type Candidate struct {
 	Bootstrapped bool
 }
 
-// IsBootstrapNode reports whether the node that advertises gossipAddr should propose the bootstrap
-// of a cluster of expect nodes. The bootstrap node is the first address in --join, or the only node
-// if expect is 1. If lookup is not nil, it resolves that address's host name, to match nodes that
-// advertise an IP address.
+// IsBootstrapNode reports whether the node that advertises gossipAddr should create the cluster.
+// expect and join are the values of --bootstrap-expect and --join. If expect is 1, the node
+// bootstraps alone. If expect is higher, the bootstrap node is the node at join[0]. The optional
+// lookup function resolves the host name in join[0], so that it can match an advertised IP address.
 func IsBootstrapNode(
 	ctx context.Context, expect int, join []string, gossipAddr string,
 	lookup func(ctx context.Context, host string) ([]string, error),

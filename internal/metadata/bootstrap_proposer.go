@@ -16,12 +16,14 @@ import (
 // proposal is abandoned only when the candidate members change.
 const maxAbandonedProposals = 1024
 
-// bootstrapper runs the proposer's side of bootstrap. The current proposal and the IDs of abandoned
-// proposals are durable. A proposal is active until its ID is added to the abandoned list, so one
-// durable write abandons it. Only after that write does the proposer tell voters that they may vote
-// for another proposal. An abandoned proposal is never committed.
+// bootstrapper runs the proposer's side of cluster bootstrap. It proposes the initial cluster
+// metadata, and commits the proposal once every proposed member has voted for it.
 //
-// Only Manager.Bootstrap accesses the fields, except for status.
+// The current proposal and the IDs of abandoned proposals are stored durably. To abandon a
+// proposal, the proposer adds its ID to that list in a single write. Only then does the proposer
+// tell voters that they may vote for another proposal. An abandoned proposal is never committed.
+//
+// Only the goroutine that runs Manager.Bootstrap accesses the fields, except for status.
 type bootstrapper struct {
 	meta   *Manager
 	status atomic.Pointer[string] // see Manager.BootstrapStatus

@@ -39,9 +39,9 @@ type voteResult struct {
 	docToAdopt *Document
 }
 
-// handle computes the reply to one bootstrap request (vote, decide or cancel). A node has one vote,
-// which stays with a proposal until that proposal's author cancels it. At most one of two competing
-// proposers can therefore collect all votes.
+// handle computes the reply to one bootstrap request (vote, decide or cancel). Once a node has
+// voted for a proposal, it cannot vote for another until the proposer cancels that proposal. If two
+// proposers compete, at most one can therefore collect all votes.
 func (v bootstrapVoter) handle(from ring.NodeID, p *pb.Propose) (voteResult, error) {
 	result := voteResult{vote: v.vote}
 	if len(p.GetProposalId()) != proposalIDLen {
@@ -60,7 +60,7 @@ func (v bootstrapVoter) handle(from ring.NodeID, p *pb.Propose) (voteResult, err
 		if hasOurVote && !v.doc.Bootstrapped() {
 			result.vote = nil
 		}
-		result.granted = true // the node is no longer bound by the proposal, if it ever was
+		result.granted = true // canceling succeeds even if this node never voted for the proposal
 		return result, nil
 	case pb.Propose_STEP_VOTE, pb.Propose_STEP_DECIDE:
 	default:

@@ -51,7 +51,8 @@ func (b *bootstrapper) recordVote(ctx context.Context, id ring.NodeID, reply *pb
 	case reply.GetGranted():
 		b.grantedNodes[id] = true
 	case votedFor == b.meta.opts.ID:
-		// The node voted for an abandoned proposal that arrived late. Resend the cancellations.
+		// A delayed request made the voter vote for a proposal that this node has already
+		// abandoned. Resend the cancellations to free the vote.
 		delete(b.cancelAckedNodes, id)
 		b.releaseVotes(ctx, []Candidate{{NodeAttributes: NodeAttributes{ID: id}}})
 	case !votedFor.IsZero():
@@ -73,9 +74,10 @@ func (b *bootstrapper) candidateName(id ring.NodeID) string {
 	return b.meta.Snapshot().NodeName(id)
 }
 
-// sendDecision sends the committed proposal to the members that have not acknowledged it, and
-// reports whether none remain. It does nothing unless this process bootstrapped the cluster. If
-// this node restarts, or a member stays down for long, the decision spreads through gossip.
+// sendDecision sends the committed proposal to the members that have not acknowledged it yet. It
+// returns true once all members have acknowledged it. It does nothing unless this process
+// bootstrapped the cluster. If this node restarts, or a member stays down for long, the result
+// spreads through gossip instead.
 func (b *bootstrapper) sendDecision(ctx context.Context) (done bool) {
 	if !b.proposalCommitted {
 		return true

@@ -36,9 +36,9 @@ const (
 
 	// defaultReplicas is the replication factor of a bucket whose create request omits it.
 	defaultReplicas = 3
-	// maxGeneration is the highest generation of a bucket name; the generation increases each time
-	// the name is reused. The lower legacyMaxGeneration applies while the cluster may contain older
-	// releases, which reject higher generations.
+	// maxGeneration is the upper limit of Bucket.Generation, which increases each time a bucket
+	// name is reused. Older releases reject generations above legacyMaxGeneration, so that limit
+	// applies while any node might run such a release.
 	maxGeneration       = 1 << 62
 	legacyMaxGeneration = 1 << 16
 )
@@ -51,9 +51,9 @@ type Bucket struct {
 	// Generation distinguishes buckets that have had the same name: it increases when a dropped
 	// bucket's name is reused. ID is derived from Name and Generation (see BucketID).
 	Generation uint64
-	// N is the replication factor. Group is the number of the bucket's replication group, a set of
-	// buckets that share the same replica placement. It equals N unless the bucket's replication
-	// has been changed; see ring.Epoch.Columns.
+	// N is the replication factor. Group identifies the bucket's replication group, a set of
+	// buckets with the same replica placement. Group equals N unless the bucket's replication has
+	// been changed since its creation; see ring.Epoch.Columns.
 	N, Group int
 	// R and W are the default read and write consistency: a replica count or a level such as
 	// ring.Majority.
@@ -109,9 +109,9 @@ func BucketID(name string, generation uint64) uint64 {
 	return 1
 }
 
-// effectiveBucket returns a bucket's settings and replication group at an epoch, which may be nil.
-// A bucket entry always stores the N that the bucket was created with. Later changes of N are
-// stored only in the epoch.
+// effectiveBucket returns the settings and replication group that bucket w has in the given epoch.
+// The stored settings in w always hold the N that the bucket was created with, because later
+// changes of N are recorded only in the epoch. If epoch is nil, w is returned unchanged.
 func effectiveBucket(w *pb.Bucket, epoch *ring.Epoch) (effective *pb.Bucket, group int) {
 	group = int(w.GetN())
 	if epoch != nil {

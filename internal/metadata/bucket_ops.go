@@ -16,12 +16,12 @@ import (
 	pb "github.com/starling-db/starling/proto/starling/v1"
 )
 
-// maxConflictRetries limits the attempts of a bucket operation that keeps conflicting with other
-// entries for the same name.
+// maxConflictRetries is the maximum number of attempts for a bucket operation that keeps
+// conflicting with concurrent operations on the same bucket name.
 const maxConflictRetries = 8
 
-// conflictBackoff bounds the delay after the first vote on a bucket name reservation that no
-// request won (see reservation.go). The bound doubles with each attempt.
+// conflictBackoff is the maximum delay before the first retry when concurrent requests compete for
+// a bucket name (see backOff). The maximum doubles with each attempt.
 const conflictBackoff = 10 * time.Millisecond
 
 const (
@@ -59,9 +59,10 @@ func (c *Catalog) create(ctx context.Context, in *pb.Bucket, restore *pb.Restore
 	}
 	var minGeneration uint64 // lowest generation of the name that may still be free
 	for attempt := range maxConflictRetries {
-		// The existence check and the choice of generation must use the same state. If a concurrent
-		// request created the bucket between two loads, this request would find the ID taken and
-		// pick the next generation, which would replace the bucket and lose its data.
+		// Load the state once for both the existence check and the choice of Bucket.Generation.
+		// With two loads, a concurrent request could create the bucket in between. This request
+		// would then find the ID taken and pick the next generation, which would replace the new
+		// bucket and lose its data.
 		state := c.meta.current.Load()
 		existing := state.entry(want.GetName())
 		if existing != nil && !existing.GetDropped() {
@@ -89,7 +90,8 @@ func (c *Catalog) create(ctx context.Context, in *pb.Bucket, restore *pb.Restore
 				if c.entry(want.GetName()).GetGeneration() != requested.GetGeneration() {
 					continue
 				}
-				return newBucket(toCommitted(requested), epoch), true, nil // already altered or dropped
+				// The bucket was created, but another request has already altered or dropped it.
+				return newBucket(toCommitted(requested), epoch), true, nil
 			}
 			return b, err == nil, err
 		case result == reserveLost:
@@ -171,8 +173,8 @@ func (c *Catalog) Alter(ctx context.Context, req *pb.AlterBucketRequest) (*Bucke
 	return retryIfSuperseded(func() (*Bucket, error) { return c.alter(ctx, req) })
 }
 
-// retryIfSuperseded calls change again whenever it fails because another member has a newer entry
-// for the bucket, up to maxConflictRetries attempts.
+// retryIfSuperseded runs the change callback up to maxConflictRetries times. It retries only on
+// errSuperseded, which means that another member had a newer entry for the bucket.
 func retryIfSuperseded(change func() (*Bucket, error)) (b *Bucket, err error) {
 	for range maxConflictRetries {
 		if b, err = change(); !errors.Is(err, errSuperseded) {
@@ -219,11 +221,13 @@ func (c *Catalog) alter(ctx context.Context, req *pb.AlterBucketRequest) (*Bucke
 	return c.commitChange(ctx, opAlter, existing, next)
 }
 
-// commitChange commits next, a modified copy of existing. A merge keeps the newer of two bucket
-// entries as a whole. If existing were stale, next would therefore undo a change that this node has
-// missed, such as the end of a restore. To detect that, commitChange first commits existing. This
-// acts as a quorum read: it returns errSuperseded if a later entry was acknowledged. Concurrent
-// changes are still resolved by last-write-wins.
+// commitChange commits the bucket entry next, which is a modified copy of the entry existing.
+//
+// A merge keeps the settings of the newer entry as a whole. If this node has missed a change, such
+// as the end of a restore, committing next would therefore undo that change. To detect this,
+// commitChange first commits the unmodified entry. That step acts as a quorum read: it returns
+// errSuperseded if a later entry was acknowledged. Concurrent changes are still resolved by
+// last-write-wins.
 func (c *Catalog) commitChange(ctx context.Context, op string, existing, next *pb.BucketEntry) (*Bucket, error) {
 	if _, err := c.commit(ctx, op, existing); err != nil {
 		return nil, err
@@ -285,9 +289,10 @@ func (c *Catalog) entry(name string) *pb.BucketEntry { return c.meta.current.Loa
 
 func (p *publishedState) entry(name string) *pb.BucketEntry { return p.doc.wire.GetBuckets()[name] }
 
-// newReservation builds the uncommitted bucket entry with which this node asks the members to
-// reserve the bucket name for the settings in want. It uses the first generation, at or above the
-// given one, whose ID does not belong to a live or dropped bucket in state.
+// newReservation builds a reservation for a bucket with the name and settings in want. A
+// reservation is an uncommitted bucket entry that the members vote on (see reservation.go). The
+// bucket ID depends on Bucket.Generation. Starting at the given generation, newReservation picks
+// the first generation whose ID is not used by a live or dropped bucket.
 func (c *Catalog) newReservation(state *publishedState, want *pb.Bucket, generation uint64) (*pb.BucketEntry, error) {
 	name := want.GetName()
 	snap := state.snap
@@ -327,8 +332,8 @@ func (c *Catalog) newReservation(state *publishedState, want *pb.Bucket, generat
 	return nil, &InvalidSettingError{name, "name", "has been reused too many times; use a different name"}
 }
 
-// toCommitted converts a bucket name reservation to a committed bucket entry, by setting the
-// modification time in a copy of it.
+// toCommitted returns the committed bucket entry for a bucket name reservation. The two differ only
+// in the modification time (AlteredHlc), which is zero in a reservation.
 func toCommitted(reservation *pb.BucketEntry) *pb.BucketEntry {
 	e := proto.CloneOf(reservation)
 	e.Bucket.AlteredHlc = e.Bucket.CreatedHlc

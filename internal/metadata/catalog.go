@@ -15,15 +15,17 @@ type Catalog struct {
 	meta *Manager
 
 	// opLock is held for a whole create, alter or drop, and is acquired before meta.stateLock.
-	opLock       chan struct{}
-	reservations map[string]*pb.BucketEntry // guarded by meta.stateLock; see reservation.go
+	opLock chan struct{}
+	// reservations holds the bucket name reservations that this node has granted, by name (see
+	// reservation.go). It is guarded by meta.stateLock.
+	reservations map[string]*pb.BucketEntry
 	// blockedUntilEpoch is the highest ring epoch passed to BlockBucketChanges. Until this node has
 	// installed that epoch, it grants no bucket name reservations, the first step in creating a
 	// bucket. It is written under meta.stateLock; see fence.go.
 	blockedUntilEpoch atomic.Uint64
 
-	// peerCalls tracks peer RPCs, which can outlive the operation that started them by up to
-	// callTimeout. close cancels them through baseCtx and waits for them.
+	// peerCalls tracks RPCs to peers. An RPC can continue for up to callTimeout after its bucket
+	// operation has returned. Catalog.close cancels the RPCs through baseCtx and waits for them.
 	peerCalls   sync.WaitGroup
 	baseCtx     context.Context
 	cancelCalls context.CancelFunc

@@ -2,10 +2,10 @@ package metadata
 
 import "github.com/starling-db/starling/ring"
 
-// DeclaredDead returns the members of e's base layout (the ring before any rebalance in progress)
-// that an operator has declared permanently dead: nodes that the cluster was told to stop waiting
-// for (starling cluster skip), and nodes that e removes or replaces as lost nodes. e is the current
-// epoch, or the epoch that would apply the staged changes.
+// DeclaredDead returns the members of e.Base (the ring before any rebalance) that an operator has
+// declared permanently dead. A node qualifies if "starling cluster skip" told the cluster to stop
+// waiting for it, or if e removes or replaces it as a lost node. e is either the current epoch or
+// the epoch that would apply the staged topology changes.
 func (s *Snapshot) DeclaredDead(e *ring.Epoch) map[ring.NodeID]bool {
 	dead := make(map[ring.NodeID]bool)
 	for id, d := range s.Departed {
@@ -14,7 +14,8 @@ func (s *Snapshot) DeclaredDead(e *ring.Epoch) map[ring.NodeID]bool {
 		}
 	}
 	for _, c := range s.Staged {
-		// A change that was staged concurrently with the start of the rebalance is not part of it.
+		// Check that e really removes the node. A removal that was staged just as the rebalance
+		// began may not be part of the rebalance.
 		if id := toNodeID(c.GetNodeId()); c.GetGone() && e.Joint() && !isMember(e.Next, id) {
 			dead[id] = true
 		}

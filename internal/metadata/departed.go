@@ -14,7 +14,8 @@ import (
 	"github.com/starling-db/starling/ring"
 )
 
-// Departure describes a former member, which can never rejoin, or a node whose join was aborted.
+// Departure describes a node that is out of the ring. The node is either a former member or a node
+// whose join was aborted. A former member can never rejoin.
 type Departure struct {
 	Name string
 	// Epoch is the first epoch that excludes the node. If the node was declared dead while it was
@@ -28,9 +29,10 @@ type Departure struct {
 	DataLost bool
 }
 
-// departuresAt returns the nodes that leave the ring when epoch e ends the current rebalance. Nodes
-// that were dead when their removal was staged are marked as gone. After an abort, the result lists
-// the nodes that were joining, because they may have accepted writes on behalf of other nodes.
+// departuresAt returns the nodes that leave the ring when epoch e ends the current rebalance, keyed
+// by hex node ID. If a node was already dead when its removal was staged, its Gone flag is set, so
+// the cluster does not wait for its handoff. If e aborts the rebalance, the result lists the nodes
+// that were joining. They may have accepted writes that they must now hand off.
 func (d *Document) departuresAt(e *ring.Epoch) map[string]*pb.Departure {
 	if d.epoch == nil || !d.epoch.Joint() || e.Number != d.epoch.Number+1 {
 		return nil
@@ -55,8 +57,8 @@ func (d *Document) departuresAt(e *ring.Epoch) map[string]*pb.Departure {
 	return out
 }
 
-// nodeName returns the name that a node advertises. If the document has no attributes for the node
-// yet, it falls back to the name in a staged change.
+// nodeName returns the advertised name of the node whose hex ID is key. If the document has no
+// attributes for the node yet, nodeName uses the name in a staged topology change.
 func (d *Document) nodeName(key string) string {
 	if n := d.wire.GetNodes()[key]; n != nil {
 		return n.GetName()
@@ -72,7 +74,8 @@ func (d *Document) nodeName(key string) string {
 	return ""
 }
 
-// mergeDepartures returns the union of two sets of departures, keeping at most the latest maxNodes.
+// mergeDepartures returns the union of two sets of departed nodes. If the union has more than
+// maxNodes entries, the oldest departures are dropped.
 func mergeDepartures(a, b map[string]*pb.Departure) map[string]*pb.Departure {
 	out := mergeMaps(a, b, compareDepartures)
 	if len(out) <= maxNodes {
@@ -88,11 +91,15 @@ func mergeDepartures(a, b map[string]*pb.Departure) map[string]*pb.Departure {
 	return out
 }
 
-// compareDepartures orders two departures of the same node; the greater one wins a merge. A
-// member's departure is permanent, so it beats an aborted join. Between two departures of a member,
-// these flags win, in order: Voteless (excluded by an unsafe recovery), Lost (its data was declared
-// lost) and Gone (no longer waited for). A node can retry an aborted join and accept writes again,
-// so the later of two aborted joins wins.
+// compareDepartures orders two departure records of the same node. The greater record wins a merge.
+//
+// A record with the Candidate flag describes an aborted join. A node can retry the join and accept
+// writes again, so the later of two such records wins. A member's departure is permanent, so it
+// beats any aborted join.
+//
+// Two records of a member are compared flag by flag, and a set flag wins: first Voteless (excluded
+// by Manager.UnsafeRecover), then Lost (data declared lost), then Gone (the cluster no longer waits
+// for the node).
 func compareDepartures(x, y *pb.Departure) int {
 	if x.GetCandidate() && y.GetCandidate() {
 		return cmp.Or(cmp.Compare(x.GetEpoch(), y.GetEpoch()), compareBool(x.GetGone(), y.GetGone()),
@@ -150,8 +157,8 @@ func (m *Manager) recordDepartures(ctx context.Context, build func(cur *Document
 }
 
 // deadNodeDepartures builds departure records that mark the nodes as permanently dead. If lost is
-// true, their data is also marked as lost. If voteless is true, they no longer count toward the
-// majorities for ring epochs and bucket changes.
+// true, their data is also marked as lost. If voteless is true, the nodes no longer vote on ring
+// epochs or bucket changes.
 func (d *Document) deadNodeDepartures(lost, voteless bool, nodes []ring.NodeID) map[string]*pb.Departure {
 	out := make(map[string]*pb.Departure, len(nodes))
 	for _, id := range nodes {
@@ -166,8 +173,8 @@ func (d *Document) deadNodeDepartures(lost, voteless bool, nodes []ring.NodeID) 
 	return out
 }
 
-// departuresByNode returns the former members or, if candidates is true, the nodes whose join was
-// aborted.
+// departuresByNode returns the former members if candidates is false. If candidates is true, it
+// returns the nodes whose join was aborted.
 func (d *Document) departuresByNode(candidates bool) map[ring.NodeID]Departure {
 	out := make(map[ring.NodeID]Departure)
 	for key, departure := range d.wire.GetDeparted() {

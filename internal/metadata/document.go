@@ -91,8 +91,8 @@ func newDocument(wire *pb.ClusterDocument) (*Document, error) {
 	return d, d.computeEncoding(nil)
 }
 
-// computeEncoding computes the encoding and the fingerprint once wire and epoch are set. If prev is
-// not nil, finalize reuses its encodings of unchanged buckets.
+// computeEncoding sets d.buckets, d.encoded and d.fingerprint from d.wire. If prev is not nil, the
+// encodings of unchanged buckets are reused from prev.
 func (d *Document) computeEncoding(prev *Document) error {
 	var err error
 	if d.buckets, err = encodeBuckets(d.wire.GetBuckets(), prev); err == nil {
@@ -170,8 +170,8 @@ func checkDocument(d *pb.ClusterDocument, checked map[string]*pb.BucketEntry) er
 		if err := checkEntry(name, e); err != nil {
 			return err
 		}
-		// This also rejects bucket name reservations: uncommitted entries, whose modification time
-		// is zero.
+		// This check also keeps bucket name reservations out of the document, because a reservation
+		// is an uncommitted entry with a modification time of zero.
 		if e.GetBucket().GetAlteredHlc() < e.GetBucket().GetCreatedHlc() {
 			return malformed("the modification time of bucket %q is earlier than its creation time", name)
 		}
@@ -193,14 +193,16 @@ func checkNode(key string, n *pb.NodeAttributes) error {
 	return nil
 }
 
-// checkEntry validates a bucket entry. It ignores the modification time, so it also accepts
-// reservations, the uncommitted entries in which that time is unset.
+// checkEntry validates a bucket entry. It does not check the modification time, so it also accepts
+// bucket name reservations, which are entries with a modification time of zero.
 func checkEntry(name string, e *pb.BucketEntry) error {
 	b := e.GetBucket()
 	if b.GetName() != name {
 		return malformed("the entry stored under bucket name %q describes a bucket with a different name", name)
 	}
-	if err := checkSettings(b, MaxReplicas); err != nil { // the current N is in the epoch, not here
+	// Check R and W against MaxReplicas, because the entry holds only the bucket's original N. The
+	// current N is in the epoch.
+	if err := checkSettings(b, MaxReplicas); err != nil {
 		return malformed("invalid bucket settings: %w", err)
 	}
 	if g := e.GetGeneration(); g == 0 || g > maxGeneration || b.GetId() != BucketID(name, g) {

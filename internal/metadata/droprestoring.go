@@ -20,19 +20,19 @@ var (
 	ErrRestoreCanceling = errors.New("the restore is being canceled, and its bucket will be dropped")
 )
 
-// DropIfRestoring drops a bucket if it is still being filled by the same restore as b. It has no
-// effect on a bucket that any member has opened to clients. If it fails, the bucket may remain marked
-// as canceled, and a call on any node completes the drop. Errors are those of Drop, ErrCancelBlocked
-// and *UnsupportedFeatureError.
+// DropIfRestoring cancels the restore b.Restore by dropping the bucket. It has no effect if any
+// member has already ended that restore and opened the bucket to clients. If the call fails, the
+// restore may remain marked as canceled; repeating the call on any node completes the drop. It
+// returns ErrCancelBlocked, an *UnsupportedFeatureError, or any error of Drop.
 //
-// Asking a majority is not enough to establish that the restore is still running, because a member
-// opens a bucket to clients before it notifies the others. A drop would then delete the open
-// bucket, since it wins over any concurrent change in a metadata merge. The drop is therefore a
-// two-phase commit. First, all members store a canceled flag that keeps them from opening the
-// bucket. Then the bucket is dropped, but only if no member has a later entry for it.
+// A majority cannot confirm that the restore is still running, because a member opens the bucket to
+// clients before it notifies the others. In a metadata merge, a drop beats any concurrent change,
+// so the drop could delete a bucket that clients already use. DropIfRestoring therefore uses
+// two-phase commit. First, all members store a Canceled flag that stops them from opening the
+// bucket. Then, if no member has a later entry for the bucket, the bucket is dropped.
 func (c *Catalog) DropIfRestoring(ctx context.Context, b *Bucket) error {
 	if b.Name == DefaultBucket {
-		return c.Drop(ctx, b.Name) // returns the usual error
+		return c.Drop(ctx, b.Name) // fails, because the default bucket cannot be dropped
 	}
 	_, err := retryIfSuperseded(func() (*Bucket, error) {
 		marked, err := c.markCanceled(ctx, b)
@@ -55,10 +55,12 @@ func (c *Catalog) DropIfRestoring(ctx context.Context, b *Bucket) error {
 	return err
 }
 
-// markCanceled marks the restore into b as canceled on this node. It returns the marked entry, or
-// nil if the restore has ended. The entry's timestamp is left unchanged. In a merge, the marked
-// entry therefore loses to a later entry that ends the restore, but beats the unmarked entry
-// because its encoding is longer (see compareMessages).
+// markCanceled sets the Canceled flag of b's restore in this node's metadata. It returns the marked
+// bucket entry, or nil if the restore has ended.
+//
+// The entry keeps its timestamp, so that in a merge it loses to a later entry that ends the
+// restore. It still beats the unmarked entry, because ties go to the longer encoding (see
+// compareMessages).
 func (c *Catalog) markCanceled(ctx context.Context, b *Bucket) (*pb.BucketEntry, error) {
 	release, err := c.beginBucketOp(ctx, opDrop, b.Name)
 	if err != nil {
@@ -85,8 +87,9 @@ func (c *Catalog) markCanceled(ctx context.Context, b *Bucket) (*pb.BucketEntry,
 	return marked, c.mergeEntry(ctx, marked)
 }
 
-// syncMembers exchanges the metadata with every member. Each member first waits for its own bucket
-// change in flight, if any, before it replies, so the caller must not hold opLock.
+// syncMembers exchanges the cluster metadata with every other member. Before a member replies, it
+// waits for its own opLock, so that the reply includes any bucket change that was in flight. The
+// caller must not hold opLock, or two nodes that call syncMembers at once would block each other.
 func (c *Catalog) syncMembers(ctx context.Context) error {
 	epoch := c.meta.Snapshot().Epoch.Number
 	var failed error

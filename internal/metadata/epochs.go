@@ -20,7 +20,7 @@ type EpochChange struct {
 	Number uint64
 	// Kind indicates whether the epoch began, committed or aborted a rebalance.
 	Kind pb.EpochChange_Kind
-	// From and To are the versions of the rebalance's old and new layouts.
+	// From and To are the versions of the ring layout before and after the rebalance.
 	From, To uint64
 	// InstalledAt is the earliest known HLC timestamp at which a node installed the epoch.
 	InstalledAt uint64
@@ -33,10 +33,10 @@ type EpochChange struct {
 	Buckets []*pb.ResizedBucket
 }
 
-// InstallEpoch adds a committed epoch to the document. It persists the epoch, publishes it and then
-// notifies subscribers. Installing the current epoch or an older one has no effect. It returns a
-// *ConflictError if e differs from the local epoch of the same number or cannot belong to the same
-// history.
+// InstallEpoch adds a committed epoch to the cluster metadata. It persists the epoch, publishes it
+// and then notifies subscribers. Installing the current epoch or an older one has no effect. It
+// returns a *ConflictError if e contradicts this node's epoch: the two have the same number but
+// differ, or the newer epoch cannot be a successor of the older.
 func (m *Manager) InstallEpoch(ctx context.Context, e *ring.Epoch) error {
 	_, err := m.update(ctx, func(cur *Document) (*Document, error) {
 		if !cur.Bootstrapped() {
@@ -56,7 +56,8 @@ func (m *Manager) InstallEpoch(ctx context.Context, e *ring.Epoch) error {
 	return nil
 }
 
-// withEpoch returns a copy of d with e as its epoch, or d itself if e is not newer.
+// withEpoch returns a copy of d with e as its epoch. If e is not newer than d's epoch, it returns d
+// itself. at is the HLC timestamp to record in the ring history, or 0 if unknown.
 func (d *Document) withEpoch(e *ring.Epoch, at uint64) (*Document, error) {
 	out := &Document{wire: shallowCopy(d.wire)}
 	next := &Document{
@@ -100,9 +101,11 @@ func mergeEpochs(out, a, b *Document) error {
 	return nil
 }
 
-// epochSuccessionProblem returns the reason why newer cannot descend from older, or "" if it can.
-// It requires older.Number <= newer.Number. If the epochs are not consecutive, it checks only that
-// the base layout has not regressed or been redefined; layout versions always increase.
+// epochSuccessionProblem explains why the epoch newer cannot be a successor of the epoch older. It
+// returns "" if there is no problem. It requires older.Number <= newer.Number.
+//
+// If the epochs are not consecutive, only their Base layouts are checked. The layout version and
+// the partition count must not decrease, and layouts with equal versions must be equal.
 func epochSuccessionProblem(older, newer *ring.Epoch) string {
 	switch {
 	case newer.Number == older.Number:
@@ -174,8 +177,8 @@ func fillRebalanceDiff(c *pb.EpochChange, e *ring.Epoch) {
 	}
 }
 
-// mergeHistory returns the latest maxHistoryEntries entries of the union of two histories. A
-// history drops an entry only when it has maxHistoryEntries later ones, so the result does not
+// mergeHistory returns the union of two ring histories, limited to the newest maxHistoryEntries
+// epochs. An entry is dropped only when that many newer entries exist, so the result does not
 // depend on the merge order.
 func mergeHistory(a, b map[uint64]*pb.EpochChange) map[uint64]*pb.EpochChange {
 	out := mergeMaps(a, b, func(x, y *pb.EpochChange) int {

@@ -15,8 +15,9 @@ import (
 // advertises the highest level that it supports, which implies all lower levels. Features that
 // predate the levels are supported by every release.
 //
-// Before a feature is first used, CheckFeature verifies that all nodes support it. The document
-// then records the required level, and nodes below that level can no longer join.
+// Before a feature is first used, CheckFeature verifies that all nodes support it. The cluster
+// metadata then records the required level in its Needs field, and nodes below that level can no
+// longer join.
 const (
 	// FeatureBucketPurge allows the entries of dropped buckets to be purged.
 	FeatureBucketPurge uint32 = 1
@@ -27,24 +28,25 @@ const (
 	// FeatureLinearizable allows linearizable buckets.
 	FeatureLinearizable uint32 = 3
 
-	// FeatureTouch allows a stored version to record a touch (a change of its expiry time only),
-	// and nodes to forward KV.Touch.
+	// FeatureTouch allows KV.Touch, which changes only an item's expiry time. Nodes at this level
+	// can store such changes and forward Touch requests.
 	FeatureTouch uint32 = 4
 
-	// FeatureBoundedHistory means that coordinators reject a retried write if they cannot tell
-	// whether it was applied, because a frequently written item has evicted its request ID from the
-	// list of recent ones.
+	// FeatureBoundedHistory means that a coordinator rejects a retried write if it cannot tell
+	// whether the first attempt was applied. An item remembers only its most recent request IDs, so
+	// later writes may have evicted the ID of that attempt.
 	FeatureBoundedHistory = FeatureTouch
 
 	// FeatureCheckedRestore means that nodes verify that an archive is complete before restoring
 	// from it, and support the archive features that were introduced together with that check.
 	FeatureCheckedRestore uint32 = 5
 
-	// FeatureBatches means that replicas serve the WriteBatch and ReadDigests peer requests. They
-	// change no stored data, so the cluster never requires this level.
+	// FeatureBatches means that replicas serve the WriteBatch and ReadDigests peer requests. These
+	// requests do not change any storage format, so using them does not raise the cluster's
+	// required level.
 	FeatureBatches uint32 = 6
 
-	// FeatureTokenRevocation means that nodes store and enforce the revocations of single tokens.
+	// FeatureTokenRevocation means that nodes support revoking individual access tokens.
 	FeatureTokenRevocation uint32 = 7
 
 	// FeatureDataTypes allows merge buckets and counter buckets.
@@ -56,7 +58,8 @@ const (
 	// FeatureIndexes allows secondary indexes.
 	FeatureIndexes uint32 = 9
 
-	// FeatureTransactions allows locks in linearizable items, and the bucket of transaction records.
+	// FeatureTransactions allows transactions. They store locks in linearizable items, and
+	// transaction records in an internal bucket.
 	FeatureTransactions = FeatureIndexes
 
 	// FeatureSchemas allows bucket schemas, and index names that consist of dots.
@@ -83,8 +86,8 @@ func (e *UnsupportedFeatureError) Error() string {
 	return fmt.Sprintf("this feature requires a newer Starling version; upgrade the following nodes first: %s", nodes)
 }
 
-// CheckFeature returns a *UnsupportedFeatureError unless every node that may hold the cluster
-// metadata supports the feature.
+// CheckFeature returns an *UnsupportedFeatureError unless all members, and all departed nodes with
+// a pending handoff, support the feature.
 func (s *Snapshot) CheckFeature(feature uint32) error {
 	var old []string
 	for _, id := range s.DataHolders() {
@@ -118,8 +121,8 @@ func (m *Manager) enableFeature(ctx context.Context, feature uint32) error {
 	return err
 }
 
-// EnableTouchFeature returns a *UnsupportedFeatureError unless all members can store versions whose
-// expiry time was changed by KV.Touch. After it has succeeded once, older nodes can no longer join.
+// EnableTouchFeature returns an *UnsupportedFeatureError unless all members can store the expiry
+// changes that KV.Touch makes. After it has succeeded once, older nodes can no longer join.
 func (m *Manager) EnableTouchFeature(ctx context.Context) error {
 	if m.Snapshot().requiredFeatureLevel >= FeatureTouch {
 		return nil
@@ -127,13 +130,13 @@ func (m *Manager) EnableTouchFeature(ctx context.Context) error {
 	return m.enableFeature(ctx, FeatureTouch)
 }
 
-// EnableTokenRevocation returns a *UnsupportedFeatureError unless all nodes enforce the revocations
-// of single tokens. After it has succeeded once, older nodes can no longer join.
+// EnableTokenRevocation returns an *UnsupportedFeatureError unless all nodes support revoking
+// individual access tokens. After it has succeeded once, older nodes can no longer join.
 func (m *Manager) EnableTokenRevocation(ctx context.Context) error {
 	return m.enableFeature(ctx, FeatureTokenRevocation)
 }
 
-// CheckCompatible returns a *UnsupportedFeatureError if the node lacks a feature that the cluster
+// CheckCompatible returns an *UnsupportedFeatureError if node n lacks a feature that the cluster
 // uses.
 func (s *Snapshot) CheckCompatible(n NodeAttributes) error {
 	if n.FeatureLevel >= s.requiredFeatureLevel {

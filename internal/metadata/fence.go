@@ -17,10 +17,15 @@ import (
 // Fencing bucket changes at epoch boundaries
 //
 // Invariant: a node that knows an epoch also knows every bucket change that was acknowledged in an
-// earlier epoch. Two things depend on this. First, a bucket is created by a majority of the base
-// layout's members, and new members must not create it again with different settings. Second, the
-// node that commits a rebalance checks the quorums of every bucket, so it must know all buckets
-// that existed before the rebalance began. Three rules maintain the invariant:
+// earlier epoch.
+//
+// Two things depend on this. First, a bucket is created once a majority of the current members have
+// granted a reservation of its name (see reservation.go). After the membership changes, a new
+// majority must not create the bucket again with different settings. Second, the node that commits
+// a rebalance checks the quorums of every bucket, so it must know all buckets that existed before
+// the rebalance began.
+//
+// Epochs are chosen through Paxos. Three rules maintain the invariant:
 //
 //   - A member that has accepted an epoch grants no reservations until that epoch number is
 //     decided (see BlockBucketChanges). Meanwhile, it does not count toward the majority for a
@@ -34,10 +39,11 @@ import (
 // the next epoch. That majority intersects the majority that accepted the epoch, so every document
 // that contains the epoch also contains the change.
 //
-// A change that is in flight when the epoch changes is not acknowledged and must be retried in the
-// new epoch. To make this rare, acceptors report pending reservations in their promises, and the
-// proposer resolves them before the accept phase. A reservation that cannot be resolved, because
-// the deciding members are down, is abandoned. That is safe because it was never acknowledged.
+// If the epoch changes while a bucket change is in flight, the bucket change is not acknowledged
+// and must be retried in the new epoch. To make this rare, acceptors report pending reservations in
+// their Paxos promises, and the proposer resolves them before the accept phase. If the outcome of a
+// reservation depends on members that are down, the reservation is abandoned. That is safe because
+// no client was told that it succeeded.
 
 // checkReservable returns an error unless this node may grant bucket name reservations to a
 // requester at the given epoch. The caller must hold stateLock.
@@ -55,11 +61,11 @@ func (c *Catalog) checkReservable(epoch uint64) error {
 	return nil
 }
 
-// epochState returns this node's epoch number, and whether the node has accepted a later epoch that
-// is still undecided.
+// epochState returns this node's epoch number. changing is true if the node has accepted a Paxos
+// proposal for a later epoch but has not installed that epoch yet.
 func (c *Catalog) epochState() (epoch uint64, changing bool) {
-	// Load fenceEpoch before the epoch. Only installing an epoch ends the block on bucket changes,
-	// so a caller that sees the block ended also sees the later epoch.
+	// Load blockedUntilEpoch before the epoch. Bucket changes are unblocked only by installing the
+	// later epoch, so a caller that sees them unblocked again also sees that epoch.
 	fenceEpoch, e := c.blockedUntilEpoch.Load(), c.meta.Snapshot().Epoch
 	if e == nil {
 		return 0, false
@@ -97,9 +103,9 @@ func (c *Catalog) BlockBucketChanges(ctx context.Context, e *ring.Epoch, force b
 	return &PendingReservationsError{Buckets: slices.Sorted(maps.Keys(pending)), Reservations: raw}
 }
 
-// PendingReservations returns this node's unfinished bucket creations (name reservations), which
-// would make BlockBucketChanges fail. They are encoded for use with ResolveReservations. It returns
-// nil if there are none.
+// PendingReservations returns the bucket name reservations that this node has granted and whose
+// outcome is still unknown, or nil if there are none. Such reservations make BlockBucketChanges
+// fail. The result is encoded, and can be passed to ResolveReservations.
 func (c *Catalog) PendingReservations(ctx context.Context) ([]byte, error) {
 	release, err := workers.Acquire(ctx, c.meta.stateLock)
 	if err != nil {
@@ -121,8 +127,8 @@ func (c *Catalog) encodeReservations(pending map[string]*pb.BucketEntry) ([]byte
 	return raw, nil
 }
 
-// pendingReservations returns the bucket name reservations that this node has granted and whose
-// outcome the cluster metadata does not yet determine. The caller must hold stateLock.
+// pendingReservations returns the bucket name reservations that this node has granted. It omits a
+// reservation if the cluster metadata already shows its outcome. The caller must hold stateLock.
 func (c *Catalog) pendingReservations() map[string]*pb.BucketEntry {
 	pending := maps.Clone(c.reservations)
 	doc := c.meta.current.Load().doc
@@ -178,8 +184,9 @@ func (c *Catalog) resolveReservation(ctx context.Context, name string, requested
 	return fmt.Errorf("failed to create bucket %q: %w", name, ErrContended)
 }
 
-// tryResolveReservation makes one attempt to complete the bucket creation that made the requested
-// reservation. It returns the reservation to try next, or nil if no further attempt is needed.
+// tryResolveReservation makes one attempt to complete an unfinished bucket creation, whose name
+// reservation is given in requested. It returns the reservation to try next, or nil if no further
+// attempt is needed.
 func (c *Catalog) tryResolveReservation(
 	ctx context.Context, name string, requested *pb.BucketEntry,
 ) (next *pb.BucketEntry, err error) {
@@ -194,10 +201,11 @@ func (c *Catalog) tryResolveReservation(
 		undecided, ok := errors.AsType[*MajorityError](err)
 		switch {
 		case ok && ctx.Err() == nil && undecided.numReplies >= undecided.Required:
-			// A majority replied, but the vote depends on unreachable members. Even if their grants
-			// gave some request a majority, no client was told of a success: otherwise one of the
-			// members that replied would have the committed entry. So treat the vote as split and
-			// retry with the next generation of the name, which supersedes this one in every merge.
+			// A majority replied, but the outcome depends on the votes of unreachable members. Some
+			// request may have won with those votes. Even so, no client was told of a success,
+			// because none of the members that replied has a committed entry. It is therefore safe
+			// to treat the vote as split and retry with the next Bucket.Generation, which beats
+			// this generation in every merge.
 			result = reserveSplit
 		case err != nil:
 			return nil, err

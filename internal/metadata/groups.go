@@ -34,9 +34,9 @@ func (s *Snapshot) DistinctQuorums() []ring.Quorums {
 	return slices.Compact(out)
 }
 
-// DedicatedBucketName returns the name of the bucket that has the replication group to itself
-// because its replication factor was changed, or the bucket's ID if it was dropped. It returns ""
-// for a shared group.
+// DedicatedBucketName returns the name of the only bucket in a dedicated replication group. A
+// bucket gets a dedicated group when its replication factor is changed. If the bucket has been
+// dropped, the result is its ID in hex. For a shared group, the result is "".
 func (s *Snapshot) DedicatedBucketName(group int) string {
 	resized, ok := s.Epoch.Resized(group)
 	if !ok {

@@ -13,9 +13,9 @@ import (
 	pb "github.com/starling-db/starling/proto/starling/v1"
 )
 
-// A bucket's indexes form a two-phase set: a merge takes the union of the definitions, minus the
-// union of the dropped IDs. The other settings are last-write-wins, which would lose an index to any
-// concurrent change of the bucket.
+// A bucket's indexes are merged as a two-phase set (a CRDT): the result has the index definitions
+// of both sides, except for indexes that either side has dropped. The other bucket settings use
+// last-write-wins. If indexes did too, any concurrent change to the bucket could erase a new index.
 
 var (
 	// ErrUnknownIndex means that the bucket has no index with the given name.
@@ -96,8 +96,8 @@ func withoutIndexes(e *pb.BucketEntry) *pb.BucketEntry {
 	return e
 }
 
-// withIndexesOf merges the indexes of other, which may be nil, into e. It returns e itself if that
-// changes nothing, and otherwise a copy.
+// withIndexesOf returns a copy of bucket entry e that includes the created and dropped indexes of
+// the other entry. It returns e itself if other is nil or adds nothing.
 func withIndexesOf(e, other *pb.BucketEntry) *pb.BucketEntry {
 	if e == other || !hasIndexState(other) || e.GetGeneration() != other.GetGeneration() {
 		return e
@@ -112,7 +112,8 @@ func withIndexesOf(e, other *pb.BucketEntry) *pb.BucketEntry {
 	return out
 }
 
-// normalizeIndexes sorts both lists, and removes duplicates and dropped indexes.
+// normalizeIndexes sorts and deduplicates e.Bucket.Indexes and e.DroppedIndexes. It also removes
+// dropped indexes from e.Bucket.Indexes.
 func normalizeIndexes(e *pb.BucketEntry) {
 	slices.Sort(e.DroppedIndexes)
 	e.DroppedIndexes = slices.Compact(e.DroppedIndexes)

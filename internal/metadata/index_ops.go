@@ -18,7 +18,8 @@ import (
 const (
 	// MaxIndexes is the maximum number of indexes of a bucket.
 	MaxIndexes = 25
-	// maxDroppedIndexes is the number of dropped indexes from which a bucket accepts no new ones.
+	// A bucket keeps the IDs of all its dropped indexes. Once it has maxDroppedIndexes of them, it
+	// accepts no new indexes.
 	maxDroppedIndexes = 4096
 )
 
@@ -36,7 +37,8 @@ func (c *Catalog) CreateIndex(
 		return c.admitIndexes(ctx, e.GetBucket())
 	})
 	if err == nil {
-		// Of two requests that race with different fields, at least one has learned of the other.
+		// A concurrent request may have created the same index name with different fields. Both
+		// requests reach a majority, so at least one sees both definitions and fails here.
 		_, err = b.Index(name)
 	}
 	return created && err == nil, err
@@ -92,8 +94,9 @@ func (c *Catalog) DropIndex(ctx context.Context, bucket, name string) error {
 	return err
 }
 
-// changeIndexes calls change once, on a copy of the bucket's latest entry, and commits the result. It
-// keeps the entry's modification time, so that it cannot override a concurrent change of the settings.
+// changeIndexes applies the change callback once to a copy of the bucket's latest entry, and
+// commits the result. The entry keeps its modification time, so that in a merge it cannot override
+// a concurrent change to the bucket's other settings.
 func (c *Catalog) changeIndexes(ctx context.Context, name string, change func(*pb.BucketEntry) error) (*Bucket, error) {
 	release, err := c.beginBucketOp(ctx, opAlter, name)
 	if err != nil {
@@ -115,7 +118,8 @@ func (c *Catalog) changeIndexes(ctx context.Context, name string, change func(*p
 		}
 		next.Bucket.IndexesChangedHlc = uint64(now)
 	}
-	// Commit an unchanged entry too, because this node may have learned it from a minority.
+	// Commit the entry even if it is unchanged, because so far only a minority of members may have
+	// stored it.
 	if err := c.mergeEntry(ctx, next); err != nil {
 		return nil, err
 	}
@@ -176,8 +180,8 @@ func indexSignature(ix *pb.Index) string {
 	return string(b)
 }
 
-// admitIndexes checks that the indexes of b are valid and fit in the cluster metadata, and enables
-// the feature if there are any.
+// admitIndexes checks that the indexes of b are valid and fit in the cluster metadata. If b has any
+// indexes, it also enables FeatureIndexes.
 func (c *Catalog) admitIndexes(ctx context.Context, b *pb.Bucket) error {
 	if indexes, err := compileIndexes(b); err != nil || len(indexes) == 0 {
 		return err
@@ -193,9 +197,11 @@ func (c *Catalog) admitIndexes(ctx context.Context, b *pb.Bucket) error {
 	return c.meta.enableFeature(ctx, FeatureIndexes)
 }
 
-// restoreIndexes adds the indexes of an archived bucket to e. A conflict with the indexes of e is an
-// error, which the user can resolve by dropping them. An archive cannot be corrected, so if concurrent
-// requests left it with ambiguous names or too many indexes, those are skipped.
+// restoreIndexes adds the indexes of an archived bucket to bucket entry e. It returns an error if
+// they conflict with e's existing indexes, which the user can then drop.
+//
+// Concurrent CreateIndex calls can leave an archived bucket with duplicate index names or too many
+// indexes. The user cannot fix an archive, so such indexes are skipped with a warning.
 func (c *Catalog) restoreIndexes(e *pb.BucketEntry, archived *pb.Bucket) error {
 	definitions := map[string]int{}
 	for _, ix := range archived.GetIndexes() {

@@ -35,10 +35,12 @@ type Manager struct {
 
 	// stateLock serializes changes to persisted state and is held across the fsync. It is a channel
 	// rather than a mutex so that waiting can be canceled through a context.
-	stateLock       chan struct{}
-	self            NodeAttributes // guarded by stateLock
-	bootstrapVote   *pb.Vote       // this node's bootstrap vote, or nil; guarded by stateLock
-	orphanBucketIDs []uint64       // see saveOrphanBucketIDs; guarded by stateLock; copy-on-write
+	stateLock     chan struct{}
+	self          NodeAttributes // guarded by stateLock
+	bootstrapVote *pb.Vote       // this node's bootstrap vote, or nil; guarded by stateLock
+	// orphanBucketIDs lists dropped buckets that were purged from the metadata but still have data
+	// on this node. It is copy-on-write and guarded by stateLock.
+	orphanBucketIDs []uint64
 
 	bootstrap *bootstrapper
 	catalog   *Catalog
@@ -175,10 +177,10 @@ func (m *Manager) BootstrapStatus() string {
 	return ""
 }
 
-// OnChange registers a callback that runs after each change of the cluster metadata. f runs on the
-// goroutine that made the change, after stateLock is released, and may run concurrently with
-// itself. It must not block. A snapshot that f loads may be newer than the change that triggered
-// the call.
+// OnChange registers a callback that runs after each change of the cluster metadata. The callback
+// runs on the goroutine that made the change, after stateLock is released. It must not block, and
+// several calls may run concurrently. If it loads a Snapshot, that snapshot may already include
+// later changes.
 func (m *Manager) OnChange(f func()) {
 	m.subscribers.Lock()
 	defer m.subscribers.Unlock()

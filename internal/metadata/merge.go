@@ -15,9 +15,10 @@ import (
 )
 
 // Merge combines two versions of the cluster metadata. It is commutative, associative and
-// idempotent, and returns the argument a itself if b adds nothing. It returns a *ConflictError if
-// the documents differ in the cluster name, cluster ID, incarnation or content of an epoch, or if
-// the newer epoch cannot descend from the older one.
+// idempotent. If b adds nothing, Merge returns its first argument rather than a copy.
+//
+// It returns a *ConflictError if the documents differ in the cluster name, the cluster ID or the
+// incarnation (see Manager.UnsafeRecover), or if their epochs contradict each other.
 func Merge(a, b *Document) (*Document, error) {
 	if a == b || bytes.Equal(a.encoded, b.encoded) {
 		return a, nil
@@ -55,8 +56,9 @@ func Merge(a, b *Document) (*Document, error) {
 	return out, nil
 }
 
-// mergeIdentity copies the cluster ID and the incarnation number (which changes with each unsafe
-// recovery) from whichever document is bootstrapped. If both are, the values must match.
+// mergeIdentity sets out's cluster ID and incarnation number from whichever input is bootstrapped.
+// If both inputs are bootstrapped, their values must match. The incarnation changes only through
+// Manager.UnsafeRecover.
 func mergeIdentity(out, a, b *pb.ClusterDocument) error {
 	switch {
 	case len(a.GetClusterId()) == 0:
@@ -81,13 +83,15 @@ func (d *Document) pruneGoneNodes() {
 	})
 }
 
-// unknownFields returns the top-level fields that a newer release added to the document. Merge
-// cannot interpret them and keeps the longer encoding. Members that understand the fields merge
-// them by their own rules.
+// unknownFields returns the top-level protobuf fields that this release does not know, which a
+// newer release must have added. Merge cannot interpret them, so it keeps the unknown fields of
+// whichever document has more bytes of them. Members that run the newer release merge the fields
+// properly.
 func (d *Document) unknownFields() protoreflect.RawFields { return d.wire.ProtoReflect().GetUnknown() }
 
-// mergeMaps returns the union of a and b. For a key in both, it keeps the value that compare ranks
-// higher. It modifies neither map, but may return a.
+// mergeMaps returns the union of two maps. If a key is in both, it keeps the greater value
+// according to compare. It modifies neither map, but the result may be the same map as the first
+// argument.
 func mergeMaps[K comparable, V any](a, b map[K]V, compare func(x, y V) int) map[K]V {
 	if len(b) == 0 {
 		return a

@@ -10,8 +10,8 @@ import (
 // Recovery objectives (RPO and RTO) are stored with a bucket's settings. They are informational and
 // do not change the bucket's behavior.
 
-// enableObjectivesFeature requires FeatureArchive if a recovery objective (rpo or rto, in
-// milliseconds) is set, because older members would drop the fields.
+// enableObjectivesFeature enables FeatureArchive if either recovery objective (rpo or rto, in
+// milliseconds) is nonzero. Members below that feature level would discard the objectives.
 func (c *Catalog) enableObjectivesFeature(ctx context.Context, rpo, rto int64) error {
 	if rpo == 0 && rto == 0 {
 		return nil

@@ -71,10 +71,12 @@ type Options struct {
 	AutoJoin bool
 	// HasSeeds is true if the node was started with --join addresses.
 	HasSeeds bool
-	// IsBootstrapNode is true if this node proposes the bootstrap; see IsBootstrapNode.
+	// IsBootstrapNode is true if this node should create the cluster. The function IsBootstrapNode
+	// computes the value.
 	IsBootstrapNode bool
-	// FirstSeed, if not nil, is consulted while the node waits for the bootstrap node. A node whose
-	// DNS record appears after it has started learns only then that it is the bootstrap node.
+	// FirstSeed, if not nil, lets this node discover after startup that it is the bootstrap node.
+	// That happens if the first --join address is this node's host name, but the DNS record did not
+	// exist yet at startup.
 	FirstSeed FirstSeed
 	// Partitions is the partition count of a new cluster. The default is 256.
 	Partitions int
@@ -95,7 +97,8 @@ type Options struct {
 	Logger *slog.Logger
 }
 
-// FirstSeed is the first address in --join.
+// FirstSeed checks whether this node has the first address in --join, which makes it the bootstrap
+// node.
 type FirstSeed interface {
 	// IsSelf reports whether the address is now known to refer to this node and to no other.
 	IsSelf(ctx context.Context) bool

@@ -16,16 +16,17 @@ import (
 
 // Purging dropped buckets
 //
-// A dropped bucket's entry is a tombstone. It must stay in the document while any node that is
-// unaware of the drop could resurrect the bucket. After that, the entry is purged, so that a
-// cluster can create and drop buckets indefinitely.
+// A dropped bucket's entry is a tombstone. A node that has missed the drop could resurrect the
+// bucket, so the entry must stay in the cluster metadata until every node has seen it. The entry is
+// then purged, so that a cluster can create and drop buckets indefinitely.
 //
-// The document carries a purge threshold, the timestamp forgotten_hlc. If a document does not list
-// a bucket that was created at or before its threshold, the bucket has been purged. When two
-// documents are merged, any entry that the other one still has for the bucket is discarded. A node
-// may therefore raise the threshold only if it has every entry created up to that time.
-// PurgeDropped ensures this by asking every node that may hold a document to finish its earlier
-// bucket changes and return its document.
+// Each Document has a purge threshold, the timestamp ForgottenHlc. If a bucket was created at or
+// before the threshold and the document does not list it, the bucket counts as purged. A merge then
+// discards the bucket's entry from the other document too.
+//
+// A node may therefore raise the threshold only if it has every entry created up to the new
+// threshold. Otherwise a live bucket would look purged. To ensure this, PurgeDropped first asks
+// every node that may hold the metadata to finish its earlier bucket changes and send its document.
 //
 // A node may still have a purged bucket's data, because it was down or its disk was rolled back.
 // The node keeps the IDs of such buckets, called orphans, until it has deleted their data.
@@ -51,8 +52,8 @@ func (s *Snapshot) ShouldPurgeDropped(upTo causal.HLC) bool {
 }
 
 // PurgeDropped removes the entries of buckets dropped at or before upTo, and returns how many it
-// removed. It fails unless all nodes take part, with a *UnsupportedFeatureError if a node does not
-// support purging.
+// removed. It fails unless all nodes take part. If a node does not support purging, the error is an
+// *UnsupportedFeatureError.
 func (c *Catalog) PurgeDropped(ctx context.Context, upTo causal.HLC) (int, error) {
 	d, snap := c.meta.current.Load().doc, c.meta.Snapshot()
 	switch names := d.droppedUpTo(upTo); {
@@ -134,9 +135,9 @@ func (c *Catalog) resolveReservationsUpTo(ctx context.Context, upTo causal.HLC) 
 	return c.resolveReservationEntries(ctx, pending)
 }
 
-// recordOrphanBuckets persists the IDs of buckets that cur records and next no longer does
-// (orphans), so that their local data can still be found and deleted. It skips buckets whose data
-// this node has already deleted. It must be called before next is persisted.
+// recordOrphanBuckets must be called before the document next is persisted in place of cur. If next
+// omits a bucket that still has data on this node, the bucket is an orphan. The IDs of orphans are
+// persisted separately, so that their data can still be found and deleted.
 func (m *Manager) recordOrphanBuckets(cur, next *Document) error {
 	var orphans []uint64
 	for _, b := range cur.buckets {
@@ -223,8 +224,9 @@ func (d *Document) droppedUpTo(upTo causal.HLC) map[string]*pb.BucketEntry {
 	return out
 }
 
-// withoutDroppedBuckets returns a copy of d without the given entries, except for names that have
-// since been reused. The caller must ensure that d has every entry created at or before upTo.
+// withoutDroppedBuckets returns a copy of d in which the given entries are removed and the purge
+// threshold (ForgottenHlc) is at least upTo. If a bucket name has been reused in the meantime, its
+// new entry is kept. The caller must ensure that d has every entry created at or before upTo.
 func (d *Document) withoutDroppedBuckets(entries map[string]*pb.BucketEntry, upTo causal.HLC) (*Document, error) {
 	return d.withChange(func(w *pb.ClusterDocument) {
 		w.Buckets = maps.Clone(w.GetBuckets())
@@ -239,16 +241,16 @@ func (d *Document) withoutDroppedBuckets(entries map[string]*pb.BucketEntry, upT
 	})
 }
 
-// resolvesReservation reports whether d determines the outcome of a bucket name reservation: d has
-// the same or a later generation of the name, or the reservation is no newer than the time up to
-// which dropped buckets have been purged.
+// resolvesReservation reports whether d already shows the outcome of a bucket name reservation.
+// That is the case if d has an entry for the name with the same or a later Bucket.Generation. It is
+// also the case if the reservation is so old that its bucket would count as purged (see isPurged).
 func (d *Document) resolvesReservation(name string, reservation *pb.BucketEntry) bool {
 	return d.wire.GetBuckets()[name].GetGeneration() >= reservation.GetGeneration() || isPurged(d.wire, reservation)
 }
 
-// supersedesReservation reports whether a bucket name reservation was made without knowledge of an
-// existing bucket of the same name, which may have been dropped since. Completing such a
-// reservation would replace or resurrect the bucket.
+// supersedesReservation reports whether d has a bucket of this name, live or dropped, that the
+// reservation's requester did not know about. Completing such a reservation would replace or
+// resurrect that bucket.
 func (d *Document) supersedesReservation(name string, reservation *pb.BucketEntry) bool {
 	switch e := d.wire.GetBuckets()[name]; {
 	case e == nil:
@@ -260,15 +262,15 @@ func (d *Document) supersedesReservation(name string, reservation *pb.BucketEntr
 	}
 }
 
-// isPurged reports whether bucket entry e, which d does not list, was created at or before the time
-// up to which d has purged dropped buckets. Such a bucket was either dropped and purged, or never
-// committed.
+// isPurged reports whether bucket entry e was created at or before d's purge threshold
+// (ForgottenHlc). d has seen every bucket created up to that time. If d does not list such a
+// bucket, the bucket was therefore either dropped and purged, or never committed.
 func isPurged(d *pb.ClusterDocument, e *pb.BucketEntry) bool {
 	return e.GetBucket().GetCreatedHlc() <= d.GetForgottenHlc()
 }
 
-// mergeBuckets stores in out the entry of a or b that wins for each bucket name (see
-// compareEntries), and discards entries that either side has purged.
+// mergeBuckets merges the bucket entries of documents a and b into out. For each bucket name,
+// compareEntries picks the winner. Entries that either document has purged are discarded.
 func mergeBuckets(out, a, b *pb.ClusterDocument) {
 	out.Needs = max(a.GetNeeds(), b.GetNeeds())
 	out.ForgottenHlc = max(a.GetForgottenHlc(), b.GetForgottenHlc())
@@ -283,8 +285,9 @@ func mergeBuckets(out, a, b *pb.ClusterDocument) {
 		})
 }
 
-// firstTrackedGeneration returns the oldest generation of e's bucket name for which nodes still
-// look for leftover data to delete. At most maxTrackedGenerations generations before e are tracked.
+// firstTrackedGeneration returns the oldest Bucket.Generation of e's bucket name that nodes still
+// check for leftover data. Earlier generations are dropped buckets of the same name. The result is
+// at most maxTrackedGenerations below e's own generation.
 func firstTrackedGeneration(e *pb.BucketEntry) uint64 {
 	first := max(e.GetFirstGeneration(), 1)
 	if g := e.GetGeneration(); g > maxTrackedGenerations {

@@ -18,20 +18,20 @@ import (
 // Unsafe recovery
 //
 // A cluster that has lost a majority of its members cannot commit any change, including the removal
-// of the lost members. An operator who knows that they will never return can force the survivors to
-// continue alone. Recovery gives the document a new incarnation number, in which only the survivors
-// vote.
+// of the lost members. If those members will never return, an operator can force the survivors to
+// continue alone. This starts a new incarnation of the cluster, in which only the survivors vote.
+// The cluster metadata stores the incarnation number.
 //
 // Incarnation numbers are unique, and nodes with different incarnations reject each other. A lost
-// node that returns, or a group that was recovered separately across a network partition, therefore
-// never merges into this cluster. Two recoveries of the same survivors converge on the higher
-// incarnation.
+// node that returns can therefore never merge into this cluster. Neither can a group of nodes that
+// was recovered separately during a network partition. If the same survivors run two recoveries,
+// they all adopt the higher incarnation number.
 
 // ErrRecoveryRejected means that a recovery request was rejected.
 var ErrRecoveryRejected = errors.New("cannot recover the cluster")
 
-// voters returns the members of e's base layout, sorted by ID, excluding those that lost their vote
-// in an unsafe recovery (see Manager.UnsafeRecover).
+// voters returns the members that vote on epochs and bucket changes, sorted by ID. These are the
+// members of e.Base, except for nodes that Manager.UnsafeRecover has excluded.
 func (d *Document) voters(e *ring.Epoch) (out []ring.NodeID) {
 	if e == nil {
 		return nil
@@ -107,9 +107,10 @@ func (m *Manager) newIncarnation(cur *Document, lost []ring.NodeID) (*Document, 
 	})
 }
 
-// AdoptRecovery merges a document that UnsafeRecover or AdoptRecovery returned on another survivor,
-// and returns this node's resulting document. Errors include ErrRecoveryRejected, ErrMalformed,
-// *ConflictError and store errors.
+// AdoptRecovery makes this node take part in a forced recovery that another surviving node started.
+// doc is the encoded metadata that UnsafeRecover or AdoptRecovery returned on another survivor.
+// AdoptRecovery merges doc and returns the resulting metadata. Errors include ErrRecoveryRejected,
+// ErrMalformed, *ConflictError and store errors.
 func (m *Manager) AdoptRecovery(ctx context.Context, doc []byte) ([]byte, error) {
 	d, err := DecodeDocument(doc)
 	if err != nil {

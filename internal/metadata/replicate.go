@@ -105,8 +105,9 @@ func (c *Catalog) broadcast(
 }
 
 // reserveBucketName asks this node and the other live voters to reserve a bucket name for the
-// requested entry. If the vote is decided, it returns the outcome and, for reserveLost and
-// reserveSuperseded, the prevailing entry. Otherwise it returns a *MajorityError.
+// requested entry, and returns the outcome of the vote. For reserveLost and reserveSuperseded, it
+// also returns the entry that beat the request. If too few members reply to decide the vote, it
+// returns a *MajorityError.
 func (c *Catalog) reserveBucketName(
 	ctx context.Context, requested *pb.BucketEntry, epoch *ring.Epoch,
 ) (reserveOutcome, *pb.BucketEntry, error) {
@@ -166,9 +167,9 @@ func (c *Catalog) reserveBucketName(
 	return reserveUndecided, nil, errors.Join(&t.MajorityError, err)
 }
 
-// commit persists an entry on this node and on a majority of members, all of which must be at the
-// current epoch. A member that may have accepted a later epoch before it received the entry does
-// not count; see fence.go.
+// commit persists a bucket entry on this node and on a majority of members. A member counts toward
+// the majority only if it is at the current epoch and has not accepted a Paxos proposal for a later
+// epoch; fence.go explains why.
 func (c *Catalog) commit(ctx context.Context, op string, e *pb.BucketEntry) (*Bucket, error) {
 	return c.commitAtEpoch(ctx, op, e, c.meta.Snapshot().Epoch)
 }

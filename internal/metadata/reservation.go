@@ -19,20 +19,23 @@ import (
 // succeed. Otherwise, data that one client wrote with N=3 could be read with the other's N=1.
 // Merging cannot prevent this, because the losing entry may already have been acknowledged.
 //
-// A creator therefore first reserves (name, generation) for its settings. Each member durably and
-// irrevocably grants a generation to one request, and only a reservation that a majority granted
-// becomes an entry in the document. If the vote is split so that no request can win, the creator
-// tries the next generation. The voters are the members of the base layout; fence.go describes how
-// reservations interact with epoch changes.
+// The creating node therefore first reserves the pair (name, generation) for its settings. The
+// generation distinguishes successive buckets of the same name. Each member grants a pair to only
+// one request, durably and irrevocably. A reservation becomes a bucket only if a majority has
+// granted it. If the vote is split so that no request can win, the creating node tries the next
+// generation. Snapshot.Voters lists the members that vote. fence.go describes how reservations
+// interact with epoch changes.
 //
-// A reservation is represented as a bucket entry with altered_hlc unset. A valid document never
-// contains one.
+// A reservation is represented as a bucket entry whose AlteredHlc is zero. Reservations are stored
+// separately and never appear in a valid Document.
 
-// prevailingEntry returns the entry with which a member answers a request to reserve a bucket name.
-// The member's committed entry and the reservation that it granted earlier take precedence, unless
-// the request is for a later generation of the name. Even such a request loses to a live bucket
-// that the requester is unaware of, which is one whose generation is above droppedGen, the last
-// generation that the requester knows to be dropped.
+// prevailingEntry decides a member's reply to a request to reserve a bucket name. It picks one of
+// three entries: the member's committed entry, the reservation that the member granted earlier, or
+// the requested reservation. The first two may be nil.
+//
+// droppedGen is the highest Bucket.Generation of the name that the requester knows to be dropped. A
+// live committed entry above droppedGen always wins, because the requester is unaware of that
+// bucket. Otherwise the highest generation wins, and ties go to the entry listed first above.
 func prevailingEntry(committed, granted, requested *pb.BucketEntry, droppedGen uint64) *pb.BucketEntry {
 	if committed != nil && !committed.GetDropped() && committed.GetGeneration() > droppedGen {
 		return committed
@@ -65,7 +68,7 @@ type reserveOutcome uint8
 const (
 	reserveUndecided  reserveOutcome = iota // the result depends on members that have not replied
 	reserveWon                              // a majority granted the request
-	reserveLost                             // a majority granted different settings
+	reserveLost                             // a majority granted a request with other settings
 	reserveSuperseded                       // a member has an entry that takes precedence
 	reserveSplit                            // no request can win a majority in this generation
 )
@@ -78,7 +81,7 @@ type reservationVotes struct {
 }
 
 // outcome evaluates the replies so far. For reserveLost and reserveSuperseded, it also returns the
-// prevailing entry.
+// entry that beat the request.
 func (p *reservationVotes) outcome() (o reserveOutcome, entry *pb.BucketEntry) {
 	maxGrants := 0 // largest number of grants for the same settings
 	for _, a := range p.replies {
@@ -106,10 +109,12 @@ func (p *reservationVotes) outcome() (o reserveOutcome, entry *pb.BucketEntry) {
 	return reserveUndecided, nil
 }
 
-// grantReservation durably reserves the bucket name for the requested entry, unless a committed
-// entry or an earlier reservation takes precedence, and returns the prevailing entry. epoch is the
-// epoch whose members the requester is counting. The requester knows that generations up to
-// droppedGen have been dropped.
+// grantReservation casts this node's vote on a request to reserve a bucket name. If a committed
+// entry or an earlier reservation takes precedence, it returns that entry. Otherwise it persists
+// and returns the requested entry.
+//
+// epoch is the requester's ring epoch. droppedGen is the highest Bucket.Generation of the name that
+// the requester knows to be dropped.
 func (c *Catalog) grantReservation(
 	ctx context.Context, requested *pb.BucketEntry, droppedGen, epoch uint64,
 ) (*pb.BucketEntry, error) {
@@ -164,8 +169,9 @@ func (c *Catalog) loadReservations() error {
 	return nil
 }
 
-// handleReservation handles a peer's reservation request. The reply carries the entry that prevails
-// on this node.
+// handleReservation handles a peer's request to reserve a bucket name. If this node grants the
+// request, the reply echoes the requested entry. Otherwise it carries the entry that takes
+// precedence.
 func (c *Catalog) handleReservation(ctx context.Context, req *pb.PushState) (*pb.PushStateReply, error) {
 	cur := c.meta.current.Load().doc
 	if !cur.Bootstrapped() {

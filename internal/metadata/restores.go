@@ -23,8 +23,9 @@ type RestoreRecord struct {
 	CreatedBucket bool
 	// Dropped is true if the bucket has been dropped.
 	Dropped bool
-	// EndedAt is when the restore ended, or 0 while it runs. If an older release ended the restore,
-	// EndedAt is the time of the bucket's last change, which can be later.
+	// EndedAt is when the restore ended, or 0 while it runs. Older releases did not record this
+	// time. For their restores, EndedAt is the time of the bucket's last change, which can be later
+	// than the true end.
 	EndedAt causal.HLC
 }
 
@@ -84,9 +85,10 @@ func restoreFeatureLevel(r *pb.Restore) uint32 {
 // ErrOtherRestore means that a different restore into the bucket has already started.
 var ErrOtherRestore = errors.New("another restore into this bucket has already started")
 
-// BeginRestoreInto is like CreateForRestore for an existing bucket, which the caller has checked
-// for being empty and having the right conflict policy. In one atomic update, it closes the bucket
-// to clients and copies the alterable settings (see Alter) from the settings argument.
+// BeginRestoreInto is like CreateForRestore, but restores into an existing bucket. The caller must
+// have checked that the bucket is empty and has the right conflict policy. In one atomic update,
+// BeginRestoreInto closes the bucket to clients and applies the given settings. Only indexes and
+// the settings that Alter can change are applied.
 func (c *Catalog) BeginRestoreInto(
 	ctx context.Context, target *Bucket, settings *pb.Bucket, restore *pb.Restore,
 ) (*Bucket, error) {
@@ -137,10 +139,10 @@ func sameRestore(a, b *pb.Restore) bool {
 	return proto.Equal(a, b)
 }
 
-// FinishRestore opens a restored bucket to clients, and records the parts of the archive that the
-// restore lacked. It has no effect if the bucket is open or dropped, or if another restore into it
-// has started. It returns ErrRestoreCanceling if DropIfRestoring has marked the restore as
-// canceled.
+// FinishRestore opens a restored bucket to clients. missing lists any parts that the restore could
+// not find in the archive; they are recorded in the bucket's entry. The call has no effect if the
+// bucket is already open, was dropped, or is the target of a newer restore. It returns
+// ErrRestoreCanceling if DropIfRestoring has marked the restore as canceled.
 func (c *Catalog) FinishRestore(ctx context.Context, b *Bucket, missing ...string) error {
 	return c.endRestore(ctx, b, false, missing...)
 }
@@ -193,7 +195,9 @@ func (c *Catalog) updateEntry(
 			return newBucket(existing, c.meta.Snapshot().Epoch), nil
 		}
 		next.Bucket.AlteredHlc = uint64(h)
-		if activeRestore(next) != nil { // a stale entry must not undo the end of the restore
+		// Another node may have ended the restore already. commitChange checks for that, so that
+		// this update cannot mark the restore as running again.
+		if activeRestore(next) != nil {
 			return c.commitChange(ctx, op, existing, next)
 		}
 		return c.commit(ctx, op, next)
@@ -247,8 +251,8 @@ func (b *Bucket) stillRestoring(e *pb.BucketEntry) bool {
 		causal.HLC(r.GetBegunHlc()) == b.RestoreStartedAt()
 }
 
-// SettingsChangedAfter reports whether an archived bucket was altered after the timestamp at, in
-// which case b may not show the settings that applied at that timestamp.
+// SettingsChangedAfter reports whether the settings or indexes of archived bucket b were changed
+// after the given time. If so, b may not show the settings that applied at that time.
 func SettingsChangedAfter(b *pb.Bucket, at causal.HLC) bool {
 	return causal.HLC(max(b.GetAlteredHlc(), b.GetIndexesChangedHlc(), b.GetSchemaChangedHlc())) > at
 }

@@ -8,12 +8,13 @@ import (
 )
 
 const (
-	// seedLookupTimeout limits one DNS lookup of the first --join address.
+	// seedLookupTimeout is the timeout for one DNS lookup of the first --join address.
 	seedLookupTimeout = 10 * time.Second
 	// seedLookupInterval is the minimum time between lookups.
 	seedLookupInterval = time.Second
-	// seedConfirmations is the number of answers in which a late name must resolve only to this node.
-	// One answer is not enough, because a DNS server may return one of several records in rotation.
+	// seedConfirmations applies if the first --join address did not resolve at startup. This node
+	// then becomes the bootstrap node only after that many DNS answers have named it and no other
+	// node. One answer is not enough, because a DNS server may rotate through several records.
 	seedConfirmations = 3
 )
 
@@ -22,13 +23,16 @@ type HostResolver interface {
 	LookupHost(ctx context.Context, host string) ([]string, error)
 }
 
-// SeedResolver implements FirstSeed with DNS. It is not safe for concurrent use.
+// SeedResolver uses DNS to determine whether the first --join address refers to this node, which
+// would make this node the bootstrap node. It implements FirstSeed and is not safe for concurrent
+// use.
 //
-// Two bootstrap nodes can split the votes or form two clusters. SeedResolver therefore repeats the
-// lookup only for a name that did not resolve at startup, and stops as soon as an answer shows that
-// the name may refer to another node.
+// If two nodes both acted as the bootstrap node, they could split the votes or form two clusters.
+// SeedResolver therefore repeats the lookup only if the name did not resolve at startup. It gives
+// up as soon as an answer shows that the name may refer to another node.
 type SeedResolver struct {
-	Resolver   HostResolver
+	Resolver HostResolver
+	// Expect and Join are the values of --bootstrap-expect and --join.
 	Expect     int
 	Join       []string
 	GossipAddr string
@@ -65,7 +69,8 @@ func (r *SeedResolver) lookup(ctx context.Context, host string) ([]string, error
 	return ips, err
 }
 
-// isOnlyHost reports whether ips contains ownIP and at most one address of each family.
+// isOnlyHost reports whether the DNS answer ips appears to name only this host: it contains ownIP,
+// and has at most one IPv4 and one IPv6 address.
 func isOnlyHost(ips []string, ownIP string) bool {
 	ipByFamily := make(map[bool]string)
 	for _, ip := range ips {

@@ -11,8 +11,8 @@ import (
 	"github.com/starling-db/starling/ring"
 )
 
-// maxTrackedGenerations is the number of earlier buckets with the same name (generations) whose IDs
-// a Snapshot lists as dropped.
+// maxTrackedGenerations applies to bucket names that are dropped and reused repeatedly. For each
+// name, Snapshot.DroppedBuckets lists at most this many of the earlier buckets.
 const maxTrackedGenerations = 256
 
 // NodeAttributes holds a node's immutable ID and the mutable attributes that it advertises.
@@ -21,7 +21,7 @@ type NodeAttributes struct {
 	Name, Zone string
 	// The advertised addresses, in host:port form.
 	ClientAddr, PeerAddr, GossipAddr, HTTPAddr string
-	// Generation is incremented whenever the node changes another attribute.
+	// Generation is the version of these attributes. The node increments it on every change.
 	Generation uint64
 	// Version is the release version of the node's binary.
 	Version string
@@ -62,7 +62,8 @@ type Snapshot struct {
 	ClusterID [16]byte
 	// RequiresTLS is true if nodes must use TLS to serve on public addresses.
 	RequiresTLS bool
-	// Incarnation changes with each unsafe recovery; see Manager.UnsafeRecover.
+	// Incarnation changes each time an operator forces the cluster to continue without a majority
+	// of its members; see Manager.UnsafeRecover.
 	Incarnation uint64
 	Epoch       *ring.Epoch
 	// History lists recent epoch changes, oldest first. It may have gaps.
@@ -73,7 +74,7 @@ type Snapshot struct {
 	// Staged lists the topology changes staged for the next rebalance, sorted by StagedChangeKey.
 	Staged []*pb.RingChange
 	// Departed holds the former members, which can never rejoin. AbortedJoins holds the nodes that
-	// were joining in an aborted rebalance, which may try again.
+	// were joining when a rebalance was aborted. Those nodes may try to join again.
 	Departed, AbortedJoins map[ring.NodeID]Departure
 	Archiving              Archiving
 
@@ -188,8 +189,8 @@ func (s *Snapshot) IsMember(id ring.NodeID) bool {
 	return s.Epoch != nil && (isMember(s.Epoch.Base, id) || isMember(s.Epoch.Next, id))
 }
 
-// RemainsMember reports whether id is a member that is not leaving. It checks the new layout during
-// a rebalance, and the base layout otherwise.
+// RemainsMember reports whether id is a member that is not leaving. During a rebalance, that means
+// a member of the target ring (Epoch.Next).
 func (s *Snapshot) RemainsMember(id ring.NodeID) bool {
 	switch {
 	case s.Epoch == nil:
@@ -205,8 +206,9 @@ func (s *Snapshot) NodeName(id ring.NodeID) string {
 	return cmp.Or(s.Nodes[id].Name, s.Departed[id].Name, id.String())
 }
 
-// MemberNamed returns the ID of the member with the given name. A node that has this name but a
-// different ID has either lost its disk or been given a duplicate name.
+// MemberNamed returns the ID of the member with the given name. If a node presents this name with a
+// different ID, either the member has lost its disk and thus its ID, or two nodes were given the
+// same name.
 func (s *Snapshot) MemberNamed(name string) (ring.NodeID, bool) {
 	for id, n := range s.Nodes {
 		if n.Name == name && s.IsMember(id) {
@@ -216,8 +218,9 @@ func (s *Snapshot) MemberNamed(name string) (ring.NodeID, bool) {
 	return ring.NodeID{}, false
 }
 
-// IsStagedReplacement reports whether a staged change allows a given node (by) to replace member.
-// The change either names that node or accepts any node that starts with the member's name.
+// IsStagedReplacement reports whether a staged topology change allows the node "by" to replace
+// member. A change either specifies the replacement's ID, or accepts any new node that uses the
+// member's name.
 func (s *Snapshot) IsStagedReplacement(member, by ring.NodeID) bool {
 	return slices.ContainsFunc(s.Staged, func(c *pb.RingChange) bool {
 		return c.GetKind() == pb.RingChange_KIND_REPLACE && toNodeID(c.GetNodeId()) == member &&
@@ -225,9 +228,9 @@ func (s *Snapshot) IsStagedReplacement(member, by ring.NodeID) bool {
 	})
 }
 
-// Voters returns the members that decide epochs and bucket changes, sorted by ID. These are the
-// members of the base layout, excluding those that lost their vote in an unsafe recovery (see
-// Manager.UnsafeRecover). The caller must not modify the slice.
+// Voters returns the members that vote on epochs and bucket changes, sorted by ID. These are the
+// members of Epoch.Base (the ring before any rebalance in progress), except for nodes that
+// Manager.UnsafeRecover has excluded. The caller must not modify the slice.
 func (s *Snapshot) Voters() []ring.NodeID { return s.voters }
 
 // DataHolders returns all nodes that may hold acknowledged writes: the members and the nodes in
@@ -239,8 +242,8 @@ func (s *Snapshot) DataHolders() (out []ring.NodeID) {
 	return slices.AppendSeq(out, maps.Keys(s.PendingHandoffs()))
 }
 
-// PendingHandoffs returns the non-members that have left, or whose join was aborted, and that have
-// not yet reported their handoff as complete.
+// PendingHandoffs returns the nodes that are out of the ring but have not yet reported that they
+// handed off their data. They are former members, or nodes whose join was aborted.
 func (s *Snapshot) PendingHandoffs() map[ring.NodeID]Departure {
 	out := make(map[ring.NodeID]Departure)
 	for _, departures := range []map[ring.NodeID]Departure{s.Departed, s.AbortedJoins} {

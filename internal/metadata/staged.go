@@ -14,9 +14,9 @@ import (
 	"github.com/starling-db/starling/ring"
 )
 
-// Topology changes are staged in the document, so that operators see and apply the same changes on
-// every node. Each node can be the subject of one staged change; a later change replaces an earlier
-// one.
+// An operator first stages topology changes, and later applies them together in one rebalance.
+// Staged changes are part of the cluster metadata, so every node shows the same changes. At most
+// one change can be staged per node; a later change replaces the earlier one.
 //
 // A staged change records the version of the ring layout under which it was staged. Committing a
 // rebalance replaces that layout, which makes the applied changes obsolete. Aborting a rebalance
@@ -109,9 +109,9 @@ func (d *Document) stagedChanges() (out []*pb.RingChange) {
 	return out
 }
 
-// hasStagedJoin reports whether a staged change adds the node or uses it as a replacement. Such a
-// node adopts the metadata early, so that it is ready and knows the members before requests depend
-// on it.
+// hasStagedJoin reports whether a staged topology change adds the node or uses it as a replacement.
+// Such a node may adopt the cluster metadata before it becomes a member, so that it already knows
+// the members when requests start to reach it.
 func (d *Document) hasStagedJoin(id ring.NodeID, name string) bool {
 	return slices.ContainsFunc(d.stagedChanges(), func(c *pb.RingChange) bool {
 		switch c.GetKind() {
@@ -137,8 +137,8 @@ func checkStaged(d *pb.ClusterDocument) error {
 	return nil
 }
 
-// ringChangeProblem performs the checks of a staged topology change that do not depend on the
-// current ring. It returns a description of the problem, or "" if the change is valid.
+// ringChangeProblem describes what is wrong with a staged topology change, or returns "" if the
+// change is well formed. It does not check the change against the current ring.
 func ringChangeProblem(c *pb.RingChange) string {
 	split := c.GetKind() == pb.RingChange_KIND_SPLIT
 	switch {

@@ -9,7 +9,7 @@ import (
 )
 
 // TransactionBucket is the name of the internal bucket that holds transaction records. Older
-// releases allow a user's bucket to have this name, so only Bucket.Internal identifies it.
+// releases let users create a bucket with this name, so check Bucket.Internal rather than the name.
 const TransactionBucket = "_transactions"
 
 // TransactionRecords returns the bucket of transaction records. ok is false until the cluster's
@@ -19,9 +19,9 @@ func (s *Snapshot) TransactionRecords() (b *Bucket, ok bool) {
 	return b, ok && b.Internal
 }
 
-// EnableTransactions creates the bucket of transaction records if it does not exist, with at least
-// as many replicas as any linearizable bucket. It returns a *UnsupportedFeatureError unless all
-// nodes support transactions.
+// EnableTransactions creates the bucket of transaction records if it does not exist. The new bucket
+// gets at least as many replicas as any linearizable bucket. The call returns an
+// *UnsupportedFeatureError unless all nodes support transactions.
 func (c *Catalog) EnableTransactions(ctx context.Context) error {
 	snap := c.meta.Snapshot()
 	switch b, ok := snap.TransactionRecords(); {

@@ -16,10 +16,10 @@ import (
 // MergeRemote merges an encoded document received from a peer or through gossip, and reports
 // whether the local document changed.
 //
-// A node without a cluster adopts a document only if the document lists the node as a member,
-// contains a staged change that adds it, or shows that it must hand off data after an aborted join,
-// or if Options.AutoJoin is set. In all other cases, MergeRemote returns ErrNotMember. Other errors
-// include ErrMalformed, *ConflictError and store errors.
+// A node that has no cluster yet adopts the document only if the node is listed as a member, is
+// staged to join, must hand off data after an aborted join, or has Options.AutoJoin set. Otherwise
+// MergeRemote returns ErrNotMember. Other errors include ErrMalformed, *ConflictError and store
+// errors.
 func (m *Manager) MergeRemote(ctx context.Context, doc []byte) (changed bool, err error) {
 	if slices.Equal(doc, m.EncodedDocument()) {
 		return false, nil
@@ -65,8 +65,9 @@ func (m *Manager) SetSelf(ctx context.Context, self NodeAttributes) error {
 // Self returns this node's attributes with their current generation, for use in gossip.
 func (m *Manager) Self() NodeAttributes { return m.Snapshot().Nodes[m.opts.ID] }
 
-// update applies change under stateLock, persists and publishes the result, and then notifies
-// subscribers. change must not modify its argument, but may return it to indicate no change.
+// update passes the current document to the change callback, with stateLock held. It persists and
+// publishes the result, and then notifies subscribers. The callback must not modify the document,
+// but may return it to indicate that nothing changed.
 func (m *Manager) update(ctx context.Context, change func(*Document) (*Document, error)) (changed bool, err error) {
 	release, err := workers.Acquire(ctx, m.stateLock)
 	if err != nil {
@@ -105,8 +106,8 @@ func (m *Manager) updateLocked(change func(*Document) (*Document, error)) (chang
 	if err := m.opts.Store.SetMeta(documentRecord, next.Bytes()); err != nil {
 		return false, fmt.Errorf("failed to save cluster metadata: %w", err)
 	}
-	// Bind the data directory to the cluster only after the metadata is saved, so that load can
-	// finish the binding after a crash.
+	// Bind the data directory to the cluster only after the metadata is saved. If the process
+	// crashes in between, Manager.load completes the binding at the next start.
 	if next.Bootstrapped() && !cur.Bootstrapped() {
 		if err := m.opts.Store.BindToCluster([16]byte(next.wire.GetClusterId()), m.opts.Cluster); err != nil {
 			return false, fmt.Errorf("failed to assign the data directory to cluster %x: %w",
@@ -117,10 +118,10 @@ func (m *Manager) updateLocked(change func(*Document) (*Document, error)) (chang
 	return true, nil
 }
 
-// withOwnAttributes returns d with this node's current attributes. Only a node writes its own
-// entry. If d has different attributes for this node, withOwnAttributes replaces them and
-// increments their generation so that the new ones win merges. This happens, for example, when a
-// peer sends back attributes that this node lost in a disk rollback.
+// withOwnAttributes returns d with this node's current attributes. Each node is the only writer of
+// its own attributes. If d has different attributes for this node, they are replaced, and their
+// Generation is incremented so that the replacement wins merges. This happens, for example, after a
+// disk rollback, when a peer sends back attributes that this node no longer remembers.
 func (m *Manager) withOwnAttributes(d *Document) (*Document, error) {
 	if m.self.Name == "" {
 		return d, nil // SetSelf has not been called yet
@@ -139,9 +140,9 @@ func (m *Manager) withOwnAttributes(d *Document) (*Document, error) {
 	})
 }
 
-// withChange returns a modified and validated copy of d. change receives a shallow copy of the
-// message, so it must replace maps rather than write to them. It must not change the epoch; use
-// withEpoch for that.
+// withChange returns a modified and validated copy of d. The change callback receives a shallow
+// copy of d.wire, so it must replace maps rather than write to them. It must not modify the epoch;
+// use withEpoch for that.
 func (d *Document) withChange(change func(*pb.ClusterDocument)) (*Document, error) {
 	w := shallowCopy(d.wire)
 	change(w)

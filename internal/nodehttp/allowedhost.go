@@ -8,7 +8,7 @@ import (
 
 // AllowedHost reports whether hostport is an acceptable Host header for a plaintext request. To
 // prevent DNS rebinding attacks, it accepts only IP addresses, the machine's own names, and names
-// that a public website cannot have.
+// that cannot belong to a public website (names without a dot, and *.localhost).
 func AllowedHost(hostport string, ownNames []string) bool {
 	host := hostport
 	if h, _, err := net.SplitHostPort(hostport); err == nil {

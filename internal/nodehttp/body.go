@@ -7,19 +7,24 @@ import (
 	"time"
 )
 
-// SmallBodyBytes is the size up to which a body needs no memory quota. The connection limit bounds
-// the memory of such bodies, and they never wait behind a slow upload.
+// SmallBodyBytes is the largest request body that is read without reserving memory. Such requests
+// therefore never wait for memory that a slow upload holds. Their total memory is still bounded,
+// because the number of connections is limited.
 const SmallBodyBytes = 256 << 10
 
-// ReadBody reads a request body before the deadline. It returns an *http.MaxBytesError if the body
-// exceeds limit bytes. Before it reads more than SmallBodyBytes, it calls reserve with the memory
-// needed for the given number of copies of the body, and returns any error from that call.
+// ReadBody reads a request body, and fails if the deadline passes. It returns an
+// *http.MaxBytesError if the body exceeds limit bytes.
+//
+// copies is the number of copies of the body that the caller will hold in memory. Before ReadBody
+// reads more than SmallBodyBytes, it calls reserve with the memory needed for all copies. If
+// reserve fails, ReadBody returns that error.
 func ReadBody(
 	w http.ResponseWriter, r *http.Request, deadline time.Time, limit, copies int64, reserve func(bytes int64) error,
 ) (body []byte, err error) {
 	defer func() {
 		if err != nil {
-			w.Header().Set("Connection", "close") // otherwise net/http waits for the rest before it responds
+			// Without this header, net/http waits for the rest of the body before it responds.
+			w.Header().Set("Connection", "close")
 		}
 	}()
 	size := r.ContentLength

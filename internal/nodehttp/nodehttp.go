@@ -11,11 +11,13 @@ import (
 // not send it.
 const IDHeader = "Starling-Node-Id"
 
-// Addr returns an address at which to reach an HTTP port that listens on, or is advertised as,
-// httpAddr. If the host of httpAddr is unspecified, Addr replaces it with the host of the node's
-// advertised client address. If that host is a loopback address, Addr uses the host of the peer
-// address instead: the client port is then usually forwarded from a container's host, where the
-// HTTP port's number may belong to another node.
+// Addr returns a dialable address for a node's HTTP port. httpAddr is the node's HTTP listen
+// address or advertised address. If it names a specific host, Addr returns it unchanged. Otherwise,
+// as in ":8080", Addr takes the host from clientAddr.
+//
+// If clientAddr is a loopback address, Addr takes the host from peerAddr instead. A loopback client
+// address usually means that the node runs in a container with a forwarded client port. On the
+// container's host, the HTTP port number may belong to another node.
 func Addr(httpAddr, clientAddr, peerAddr string) string {
 	host, port, err := net.SplitHostPort(httpAddr)
 	if ip, _ := netip.ParseAddr(host); err != nil || host != "" && !ip.IsUnspecified() {
@@ -33,7 +35,7 @@ func Host(addr string) string {
 	return host
 }
 
-// IsLoopback reports whether addr (host:port) refers to whichever machine dials it.
+// IsLoopback reports whether the host in addr (host:port) is a loopback IP address or "localhost".
 func IsLoopback(addr string) bool {
 	ip, _ := netip.ParseAddr(Host(addr))
 	return ip.IsLoopback() || Host(addr) == "localhost"

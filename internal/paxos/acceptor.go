@@ -7,10 +7,10 @@ import (
 	"github.com/starling-db/starling/ring"
 )
 
-// Acceptor is the state machine of a Paxos acceptor. It votes in one Paxos instance at a time: the
-// open instance, which is the first one that it does not know to be decided. It retains only the
-// most recent decision, and does not vote in a later instance until it has learned the decisions
-// that it missed.
+// Acceptor is the state machine of a Paxos acceptor. Paxos instances are numbered, and the acceptor
+// votes in only one at a time, called the open instance. That is the first instance whose decision
+// the acceptor has not learned. To vote in a later instance, it must first learn the decisions that
+// it missed. It retains only the most recent decision.
 //
 // Replies from Prepare and Accept are valid only once the Record returned with them is durable; see
 // the package documentation.
@@ -21,10 +21,12 @@ type Acceptor struct {
 	record           Record // state of the open instance; zero until the first promise
 }
 
-// NewAcceptor returns the acceptor for node self, which must know that all instances before open
-// are decided. last is the most recently chosen value, and r is the persisted record, or zero. A
-// record from an earlier instance is obsolete and is ignored. A record from a later instance is an
-// error, because the node must have lost decisions.
+// NewAcceptor returns the acceptor for node self. open is the instance to vote in; the node must
+// know that all earlier instances are decided. last is the value chosen in the previous instance. r
+// is the acceptor's persisted record, or zero.
+//
+// If r is from an earlier instance, it is obsolete and is ignored. If r is from a later instance,
+// the node must have lost decisions, and NewAcceptor returns an error.
 func NewAcceptor(self ring.NodeID, open Instance, last []byte, r Record) (*Acceptor, error) {
 	if r.Instance > open.number {
 		return nil, invalidSetup(open.number,
@@ -40,9 +42,10 @@ func NewAcceptor(self ring.NodeID, open Instance, last []byte, r Record) (*Accep
 // Prepare handles a phase 1 request for a promise to reject ballots below b. If the returned record
 // is not nil, the caller must persist it before sending the reply.
 //
-// A duplicate request gets the same promise, so a lost reply is harmless. The exception is this
-// node's own ballot. A proposer prepares each ballot locally exactly once, so a duplicate means
-// that the ballot was used before a restart, possibly for another value, and it is rejected.
+// A duplicate request gets the same promise, so a lost reply is harmless. However, a duplicate from
+// this node's own proposer is rejected. A proposer sends each ballot to its local acceptor exactly
+// once. A duplicate therefore means that the ballot was already used before a restart, possibly for
+// another value.
 func (a *Acceptor) Prepare(instance uint64, b Ballot) (Reply, *Record, error) {
 	if reply, done, err := a.checkRequest(instance, b); done {
 		return reply, nil, err
@@ -76,9 +79,9 @@ func (a *Acceptor) Accept(instance uint64, b Ballot, value []byte) (Reply, *Reco
 	return Reply{Kind: Accepted, Instance: instance, Ballot: b}, a.recordToPersist(), nil
 }
 
-// RecordDecision records that value was chosen in the instance before next, discards the current
-// record and opens next. The caller must already have persisted the decision. Decisions that are
-// already known are ignored.
+// RecordDecision advances the acceptor to the instance next and discards its current Record. value
+// is the value chosen in the preceding instance. The caller must already have persisted that
+// decision. The call has no effect if the acceptor is already at or past next.
 func (a *Acceptor) RecordDecision(next Instance, value []byte) {
 	if next.number > a.openInstance.number {
 		a.openInstance, a.lastDecidedValue, a.record = next, value, Record{}
@@ -127,8 +130,8 @@ func (a *Acceptor) rejection() Reply {
 	return Reply{Kind: Rejected, Instance: a.openInstance.number, Ballot: a.record.Promised}
 }
 
-// recordToPersist returns a copy of the current record. Duplicate requests also return it, because
-// the earlier write may not be durable yet.
+// recordToPersist returns a copy of the current record. Prepare and Accept return the record even
+// for a duplicate request, because the write for the original request may not be durable yet.
 func (a *Acceptor) recordToPersist() *Record {
 	r := a.record
 	return &r

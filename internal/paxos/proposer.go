@@ -39,7 +39,7 @@ func (a Action) String() string {
 }
 
 // Step describes what the caller must do next for a proposer. The zero value means [Wait]. In a
-// [Chosen] step, IsOwnValue reports whether Value is the proposer's own value.
+// [Chosen] step, IsOwnValue reports whether Value equals the value passed to [NewProposer].
 type Step struct {
 	Action     Action
 	To         []ring.NodeID
@@ -58,8 +58,9 @@ const (
 	phaseDone
 )
 
-// Proposer is the state machine that tries to get a value chosen in one instance. It may finish
-// with another proposer's value, and thereby completes the work of a proposer that crashed.
+// Proposer is the state machine that tries to get a value chosen in one Paxos instance. If it finds
+// that another proposer's value was already accepted, it proposes that value instead. This
+// completes the work of a proposer that crashed.
 type Proposer struct {
 	self     ring.NodeID
 	instance Instance
@@ -71,7 +72,8 @@ type Proposer struct {
 	promiseVotes    tally
 	acceptVotes     tally
 	highestAccepted Ballot // highest accepted ballot in this attempt's promises
-	value           []byte
+	// value is the value to propose: the value of highestAccepted if there is one, else ownValue.
+	value []byte
 }
 
 // NewProposer returns a proposer of value on node self, which must be an acceptor of the instance.
@@ -162,9 +164,10 @@ func (p *Proposer) onPromise(index int, r Reply) Step {
 	return Step{}
 }
 
-// onRejection abandons the attempt if a higher ballot has preempted it. If only the local acceptor
-// has been asked, the rejection merely shows which counters are already used, so the next attempt
-// starts without backoff.
+// onRejection handles an acceptor's rejection. If a higher ballot has preempted the attempt, the
+// proposer backs off. The exception is a rejection by the local acceptor before any other acceptor
+// was asked. That only shows that the ballot counter was too low, so the next attempt starts at
+// once.
 func (p *Proposer) onRejection(from ring.NodeID, promised Ballot) Step {
 	if promised.Compare(p.highestSeen) > 0 {
 		p.highestSeen = promised

@@ -10,15 +10,16 @@ const (
 	Promised Kind = iota + 1
 	// Accepted means that the acceptor accepted the value proposed at Ballot.
 	Accepted
-	// Rejected means that the acceptor has already promised Ballot. That ballot is either higher
-	// than the requested one, or equal to it and promised to an earlier process on the same node.
+	// Rejected means that the acceptor has already promised Ballot, which is normally higher than
+	// the requested ballot. The two are equal if the acceptor's own node tries to reuse a ballot
+	// from before a restart.
 	Rejected
 	// Decided means that the instance has already chosen Value.
 	Decided
 	// Obsolete means that the instance was decided, but the acceptor no longer has its value.
 	Obsolete
-	// AcceptorBehind means that the acceptor is still at OpenInstance, and must learn the decisions
-	// before the requested instance.
+	// AcceptorBehind means that the acceptor is still at the earlier instance OpenInstance. It
+	// cannot vote in the requested instance until it has learned the decisions that it missed.
 	AcceptorBehind
 )
 

@@ -2,17 +2,18 @@ package register
 
 import "github.com/starling-db/starling/causal"
 
-// Decision is the result of evaluating a change against the current value.
+// Decision is the result of evaluating a conditional write against the item's current value.
 type Decision uint8
 
 const (
 	// Refuse means that the write's condition is false, so the value stays unchanged.
 	Refuse Decision = iota
-	// RecordRefusal means that the write's condition is false and that the returned value, which
-	// records the refusal, must be committed. It prevents an earlier attempt from taking effect
-	// later.
+	// RecordRefusal is like Refuse, but for a retried write. An earlier attempt may still be in
+	// flight, and must not take effect after the client is told of the refusal. The Evaluator
+	// therefore returns a value that records the refusal, and that value must be committed.
 	RecordRefusal
-	// Apply means that the returned value must be committed.
+	// Apply means that the write's condition holds, and the Evaluator's new value must be
+	// committed.
 	Apply
 	// AlreadyApplied and AlreadyRefused mean that an earlier attempt of this request was applied or
 	// refused, according to the request IDs recorded in the current value.
@@ -20,13 +21,15 @@ const (
 	AlreadyRefused
 )
 
-// Evaluator evaluates a change against base, the register's current value, and returns the decision
-// and the new value. If empty is true, no owner in the quorum has a value. If isRetry is true, a
-// false condition must yield RecordRefusal instead of Refuse.
+// Evaluator checks a conditional write against base, the item's current value, and returns the
+// decision and the new value. empty is true if no owner in the quorum has a value. isRetry is true
+// if an earlier attempt of the write may still take effect. In that case, a false condition must
+// yield RecordRefusal instead of Refuse.
 type Evaluator[V any] func(base V, empty, isRetry bool) (Decision, V)
 
-// QuorumFunc reports whether the owners for which counted returns true form a majority. During a
-// rebalance, they must form a majority of both the old and the new owners.
+// QuorumFunc reports whether a set of the item's owners forms a majority. The predicate counted
+// defines the set. During a rebalance, the set must include a majority of both the old and the new
+// owners.
 type QuorumFunc func(counted func(replica int) bool) bool
 
 // Message is a request that the coordinator broadcasts to all owners.
@@ -58,9 +61,9 @@ type Answer[V any] struct {
 	LowWatermark, GCThreshold causal.HLC
 }
 
-// PreparedBallot is a ballot that a quorum has promised to this coordinator, with the register's
-// value at that time. It lets the next change skip the prepare phase. It may be used only once, and
-// only by the same process in the same ring epoch.
+// PreparedBallot lets a coordinator skip the prepare phase of its next write to an item. It holds a
+// ballot that a quorum has already promised, and the item's value at the time of that promise. It
+// may be used only once, and only by the same process in the same ring epoch.
 type PreparedBallot[V any] struct {
 	Epoch  uint64
 	Ballot Ballot
@@ -70,8 +73,8 @@ type PreparedBallot[V any] struct {
 
 // Step is the coordinator's next action. The zero value means to wait for more answers.
 type Step[V any] struct {
-	// Send is broadcast to all owners. After sending it, the coordinator must not pass answers to
-	// earlier messages to Change.OnAnswer.
+	// Send is the message to broadcast to all owners. Once it is sent, the coordinator must discard
+	// late answers to earlier messages instead of passing them to Change.OnAnswer.
 	Send Message[V]
 	// Retry reports that the attempt failed. The coordinator starts another after a backoff.
 	Retry bool
@@ -79,7 +82,7 @@ type Step[V any] struct {
 	Done     bool
 	Decision Decision
 	Value    V
-	// Prepared is the prepared ballot for the item's next change, or nil.
+	// Prepared, if not nil, lets the next write to the item skip the prepare phase.
 	Prepared *PreparedBallot[V]
 }
 
@@ -104,16 +107,18 @@ func NewChange[V any](evaluate Evaluator[V], isRetry bool) *Change[V] {
 	return &Change[V]{evaluate: evaluate, isRetry: isRetry}
 }
 
-// Begin starts an attempt at a ring epoch. If prepared is not nil, it must be reserved for this
-// change. newBallot must return a ballot above any that this coordinator has generated or observed.
+// Begin starts an attempt in the given ring epoch. prepared is optional and may let the attempt
+// skip the prepare phase; the caller must not give it to any other Change. newBallot must return a
+// ballot higher than any that this coordinator has generated or observed.
 func (c *Change[V]) Begin(
 	epoch uint64, quorum QuorumFunc, prepared *PreparedBallot[V], newBallot func() Ballot,
 ) Step[V] {
 	c.epoch, c.quorum = epoch, quorum
 	if prepared != nil && prepared.Epoch == epoch {
-		// prepared.Value may be stale. Proposing a value derived from it is safe, because a quorum
-		// must still accept the proposal. A refusal must also be confirmed by a quorum, so it goes
-		// through the prepare phase.
+		// prepared.Value is stale if another coordinator has written since. Proposing a value
+		// derived from it is still safe, because a quorum would then reject the proposal. Refusing
+		// the write based on a stale value is not safe, so a refusal falls through to the prepare
+		// phase, which reads the current value.
 		if decision, value := c.evaluate(prepared.Value, prepared.Empty, c.isRetry); decision != Refuse &&
 			decision != RecordRefusal {
 			c.ballot = prepared.Ballot
@@ -160,11 +165,13 @@ func (c *Change[V]) quorumPossible(granted func(int) bool) bool {
 	})
 }
 
-// stepForDecision returns the step that follows the Evaluator's decision. base is the value that
-// was evaluated, and agreed reports that a quorum has voted for base.
+// stepForDecision returns the step that follows the Evaluator's decision. base and empty are the
+// Evaluator's inputs, and value is its output. agreed is true if a quorum has accepted base.
 func (c *Change[V]) stepForDecision(decision Decision, value, base V, empty, agreed bool) Step[V] {
 	if c.decision = decision; decision == Apply || decision == RecordRefusal {
-		c.isRetry = true // an owner may store the proposal, and another coordinator may complete it
+		// Even if this attempt fails, an owner may store the proposal and another coordinator may
+		// complete it. Later attempts must therefore count as retries.
+		c.isRetry = true
 		return c.send(Message[V]{Kind: Accept, Ballot: c.ballot, Value: value})
 	}
 	if agreed {
@@ -178,9 +185,9 @@ func (c *Change[V]) stepForDecision(decision Decision, value, base V, empty, agr
 	return c.send(Message[V]{Kind: Accept, Ballot: c.ballot, Value: base})
 }
 
-// newest returns the answer with the highest accepted ballot among the owners for which counted
-// returns true, and whether a quorum has voted for exactly that ballot. A value whose tombstone was
-// purged counts as no value (see withoutPurgedValue).
+// newest returns the answer with the highest accepted ballot. agreed is true if a quorum has voted
+// for exactly that ballot. Only owners that satisfy the predicate counted are considered. A deleted
+// value whose tombstone was purged counts as no value (see withoutPurgedValue).
 func newest[V any](answers map[int]Answer[V], counted func(int) bool, quorum QuorumFunc) (best Answer[V], agreed bool) {
 	for replica, a := range answers {
 		if a = withoutPurgedValue(a, answers); counted(replica) && a.Accepted.Compare(best.Accepted) > 0 {

@@ -1,16 +1,20 @@
 package register
 
-// withoutPurgedValue returns answer a with its value removed if the other owners' answers show that
-// the value was deleted and its tombstone purged.
+// withoutPurgedValue keeps a deleted value from being resurrected. It returns one owner's answer,
+// a. If the other answers show that a's value was deleted and the tombstone purged, the value is
+// removed from the result.
 //
-// An owner that has purged a tombstone reports no ballot, so ballots alone would rank the deleted
-// value above it. A former owner may still hold that value when it becomes an owner again. The
-// value is obsolete under the same conditions as in causal.Merge: another owner lacks it although
-// that owner's GC threshold covers it, and the holder's low watermark is below the threshold, so
-// the holder may have missed the delete.
+// A node that lost and later regained ownership of an item may still hold a value that was deleted
+// in between. Owners that have purged the tombstone report no ballot, so the deleted value would
+// look newest.
 //
-// Every quorum includes an owner that has finished streaming the range. That owner has either the
-// tombstone or a GC threshold that covers it.
+// Ballot numbers are timestamps, so the test is the same as in causal.Merge. The value is obsolete
+// if another owner lacks it, and that owner's tombstone GC threshold meets two conditions. First,
+// the threshold is at or above the value's ballot number. Second, the threshold is above
+// a.LowWatermark, so the value's holder may have missed the delete.
+//
+// A quorum always detects the delete, because it includes an owner that has finished streaming the
+// item's range. That owner has either the tombstone or a GC threshold that covers the tombstone.
 func withoutPurgedValue[V any](a Answer[V], answers map[int]Answer[V]) Answer[V] {
 	for _, other := range answers {
 		lacks := other.Accepted.Compare(a.Accepted) < 0

@@ -17,8 +17,8 @@ func (r *Read[V]) Begin(quorum QuorumFunc) Step[V] {
 // OnAnswer processes an owner's answer to any message of this attempt. The read is done when a
 // quorum has voted for the same ballot.
 func (r *Read[V]) OnAnswer(replica int, a Answer[V]) Step[V] {
-	// Keep the watermarks from this owner's earlier answer, because the answer to an accept omits
-	// them.
+	// An answer to an Accept message omits LowWatermark and GCThreshold, so keep the values from
+	// this owner's earlier answer.
 	earlier := r.answers[replica]
 	a.LowWatermark, a.GCThreshold = max(a.LowWatermark, earlier.LowWatermark), max(a.GCThreshold, earlier.GCThreshold)
 	r.answers[replica] = a
@@ -34,9 +34,11 @@ func (r *Read[V]) newest() (Answer[V], bool) {
 }
 
 // WriteBack asks the owners to accept the newest value at its original ballot. The coordinator
-// calls it when no ballot has a quorum and all owners have answered or timed out, which indicates a
-// change that is in flight or was abandoned. If it was already called in this attempt, or there is
-// no value, it returns a Retry step with the newest value.
+// calls WriteBack when all owners have answered or timed out and no ballot has a quorum. That means
+// that a write is still in flight or was abandoned.
+//
+// If this attempt has already tried a write-back, or no owner has a value, WriteBack instead
+// returns a Retry step that carries the newest value.
 func (r *Read[V]) WriteBack() Step[V] {
 	best, _ := r.newest()
 	if r.writeBackSent || best.Accepted.IsZero() {

@@ -12,15 +12,18 @@ type Register[V any] struct {
 	Promised Ballot
 	// Accepted is the ballot of Value, or zero if there is no value.
 	Accepted Ballot
-	// StoredWithoutVote reports that Value arrived after a higher ballot was, or may have been,
-	// promised. The owner stores the value, but it does not count as a vote.
+	// StoredWithoutVote is true if Value arrived through Learn (for example, by repair) when the
+	// owner might already have promised a higher ballot. Voting for Value could break that promise,
+	// so the owner stores Value but does not count toward a quorum for it.
 	StoredWithoutVote bool
 	Value             V
 }
 
-// Prepare tries to promise ballot b and reports whether it did. Ballots whose number is at or below
-// closedTS (the timestamp up to which the owner accepts no new writes) are rejected, because the
-// owner may have discarded its promises for such ballots.
+// Prepare tries to promise ballot b and reports whether it did.
+//
+// Ballot numbers are timestamps. closedTS is the timestamp up to which the owner accepts no new
+// writes. The owner may have discarded its promises up to that time, so it rejects every ballot at
+// or below closedTS.
 func (r *Register[V]) Prepare(b Ballot, closedTS uint64) bool {
 	if b.Number <= closedTS || b.Compare(r.Promised) <= 0 {
 		return false
@@ -29,8 +32,8 @@ func (r *Register[V]) Prepare(b Ballot, closedTS uint64) bool {
 	return true
 }
 
-// Accept tries to accept a value at ballot b and reports whether the owner has voted for it. It is
-// idempotent.
+// Accept tries to accept a value at ballot b and reports whether the owner has voted for it.
+// Accepting b also promises b.Next(). Accept is idempotent. See Prepare for closedTS.
 func (r *Register[V]) Accept(b Ballot, value V, closedTS uint64) bool {
 	if b == r.Accepted && !r.StoredWithoutVote {
 		return true

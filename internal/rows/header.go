@@ -9,10 +9,11 @@ import (
 	"unicode/utf8"
 )
 
-// delimiters are the field separators that are detected, most likely first.
+// delimiters lists the field separators that can be detected automatically, most likely first.
 var delimiters = []string{",", ";", "\t", "|"}
 
-// maxTitleLines is how many lines are searched for a header that is not on the first line.
+// maxTitleLines is the number of lines to search for the header if the file starts with other text,
+// such as a title.
 const maxTitleLines = 50
 
 // findHeader consumes the blank rows and the "sep=" line that may precede the header, and returns
@@ -56,8 +57,9 @@ func findHeader(w *lookaheadBuffer, o Options) (delimiter string, err error) {
 	return delimiter, nil
 }
 
-// bestDelimiter returns the candidate delimiter that splits the line at off into columns that
-// include all key column names or, failing that, into the most columns.
+// bestDelimiter picks the delimiter of the header line at offset off. keys are the column names
+// that the header should contain. If a candidate yields all of them, that candidate wins and
+// hasKeys is true. Otherwise the candidate that yields the most columns wins.
 func bestDelimiter(w *lookaheadBuffer, off int, candidates, keys []string) (best string, columns int, hasKeys bool) {
 	best = candidates[0]
 	for _, delimiter := range candidates {
@@ -67,7 +69,7 @@ func bestDelimiter(w *lookaheadBuffer, off int, candidates, keys []string) (best
 			r, err = w.peekRecord(off, dialect{delimiter: delimiter}, detectionBytes)
 		}
 		if err != nil {
-			break // reported when the header is read
+			break // readHeader will hit the same error and report it
 		}
 		missing := func(key string) bool {
 			return !slices.ContainsFunc(r.fields, func(f string) bool {
@@ -140,9 +142,9 @@ func newColumns(titles []string) ([]column, error) {
 	return columns, nil
 }
 
-// readHeader consumes the header. In a TSV file, quotation marks may either enclose fields or be
-// ordinary text. If the user did not specify which and the header contains any, the header decides
-// for the whole file.
+// readHeader consumes the header line. In a TSV file, quotation marks may either enclose fields or
+// be ordinary text. If the user did not set --quotes and the header contains quotation marks, their
+// use in the header determines the quoting of the whole file.
 func (t *tableReader) readHeader() error {
 	text, _, err := t.input.peekLine(0)
 	if err != nil {

@@ -9,8 +9,8 @@ import (
 	"unicode/utf8"
 )
 
-// maxRowBytes limits the size of a row. No value can exceed the largest message that a node
-// accepts.
+// maxRowBytes limits the size of a row. A larger row could not be imported anyway, because it would
+// exceed the largest message that a node accepts.
 const maxRowBytes = 64 << 20
 
 var errNotUTF8 = errors.New("not UTF-8: save the file as UTF-8, or convert it with iconv")
@@ -29,8 +29,8 @@ type lineReader struct {
 	skippedLines int
 }
 
-// newLineReader returns a lineReader for r, which is positioned after line number, at the given
-// byte offset.
+// newLineReader returns a lineReader that continues at r's current position. number is how many
+// lines precede that position, and offset is how many bytes.
 func newLineReader(r *bufio.Reader, number int, offset int64) *lineReader {
 	return &lineReader{r: r, lineNumber: number, offset: offset, maxLineBytes: maxRowBytes}
 }

@@ -12,7 +12,8 @@ import (
 type QuoteMode string
 
 const (
-	// QuotesAuto is QuotesCSV for CSV, and is detected from the content for TSV.
+	// QuotesAuto uses QuotesCSV for a CSV file, and detects the quoting of a TSV file from its
+	// content.
 	QuotesAuto QuoteMode = ""
 	// QuotesCSV is the quoting of RFC 4180, which spreadsheets also use for TSV.
 	QuotesCSV QuoteMode = "csv"
@@ -85,8 +86,8 @@ func gatherQuoteEvidence(w *lookaheadBuffer, d dialect, columns int) (quoteEvide
 	return e, nil
 }
 
-// countCompleteLines counts the buffered lines from off to end that have one tab-separated field
-// per column if quotes are ignored.
+// countCompleteLines counts the lines between offsets off and end that look like complete TSV rows.
+// Such a line has exactly one field per column when quotation marks are treated as ordinary text.
 func countCompleteLines(w *lookaheadBuffer, off, end, columns int) (n int) {
 	for off < end {
 		text, next, err := w.peekLine(off)
@@ -104,7 +105,7 @@ func countCompleteLines(w *lookaheadBuffer, off, end, columns int) (n int) {
 // quoteDecision records whether quotation marks in the rest of a TSV file enclose fields.
 type quoteDecision struct {
 	quoted bool
-	// warning is set if the opposite value of quoted is also plausible.
+	// warning is a message for the user. It is set if the evidence was ambiguous.
 	warning string
 }
 

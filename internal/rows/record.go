@@ -7,9 +7,9 @@ import (
 	"slices"
 )
 
-// lookaheadBuffer is a lookahead buffer over the unconsumed lines of a CSV or TSV file. Offsets are
-// relative to the first unconsumed byte. It waits only for as much input as its callers peek at, so
-// it also works on a pipe that stays open.
+// lookaheadBuffer lets the parser peek at lines of a CSV or TSV file before consuming them. Offsets
+// are relative to the first unconsumed byte. The buffer blocks only until the requested line has
+// arrived, so it also works on a pipe that stays open.
 type lookaheadBuffer struct {
 	r   io.Reader
 	buf []byte
@@ -81,7 +81,7 @@ type dialect struct {
 // record is one row of a table, split into fields.
 type record struct {
 	fields []string
-	// end is the offset after the record, and lines the number of lines that it spans.
+	// end is the buffer offset just past the record. numLines is the number of lines that it spans.
 	end, numLines int
 	// malformed is set if a quoted field is not closed, or if text follows its closing quote. The
 	// record then ends with the line on which that became apparent.
@@ -122,8 +122,9 @@ func (w *lookaheadBuffer) peekRecord(off int, d dialect, limit int) (record, err
 	return r, nil
 }
 
-// readQuotedField reads a field of r, the record at off. text is the rest of the current line after
-// the opening quote, and rest is the rest of the last line after the closing quote.
+// readQuotedField reads one quoted field of record r, which starts at offset off. text is the
+// remainder of the current line after the opening quote. If the field spans lines, r is extended to
+// include them. rest is the text between the closing quote and the end of its line.
 func (w *lookaheadBuffer) readQuotedField(r *record, text []byte, off, limit int) (field, rest []byte, err error) {
 	for lineStart := off; ; {
 		part, after, found := bytes.Cut(text, []byte(`"`))

@@ -178,8 +178,8 @@ func detectJSON(text *bufio.Reader) Format {
 	return JSONLines
 }
 
-// ExplainTrailingComma adds an explanation to an encoding/json syntax error that a trailing comma
-// caused. It returns other errors unchanged.
+// ExplainTrailingComma adds an explanation to err if it is a JSON syntax error caused by a trailing
+// comma. It returns other errors unchanged.
 func ExplainTrailingComma(err error) error {
 	if syntax, ok := errors.AsType[*json.SyntaxError](err); ok {
 		switch strings.TrimPrefix(syntax.Error(), "invalid character ") {
@@ -213,7 +213,8 @@ func (v *jsonReader) nextRow() (Row, error) {
 	}
 	if v.inArray && !v.decoder.More() {
 		if _, err := v.decoder.Token(); err != nil {
-			// Do not wrap io.EOF, which marks a complete array.
+			// Use %v rather than %w. err may be io.EOF, which callers take as the normal end of
+			// input.
 			return Row{}, fmt.Errorf("unterminated JSON array: %v", err)
 		}
 		if _, err := v.decoder.Token(); !errors.Is(err, io.EOF) {

@@ -21,9 +21,9 @@ type tableReader struct {
 	dialect   dialect
 	columns   []column
 	rowNumber int
-	// detectQuoting is set if the quoting is detected from the content. quotingUndecided is set
-	// until the first quotation mark, at which the quoting is fixed for the whole file.
-	// quotingGuessed is set if the evidence for that choice was ambiguous.
+	// detectQuoting is true if the reader must infer whether quotation marks enclose fields. It
+	// decides once for the whole file, at the first quotation mark. quotingUndecided is true until
+	// then. quotingGuessed is true if the evidence for the decision was ambiguous.
 	detectQuoting, quotingUndecided, quotingGuessed bool
 	// warnedMultiline is set once checkMultiline has issued its warning, which it does once per
 	// file.
@@ -97,8 +97,10 @@ func (t *tableReader) decideQuotes() (warning string, err error) {
 	return d.warning, err
 }
 
-// checkMultiline returns an error if a record that spans lines may really be several rows that a
-// stray quotation mark has merged. If the file is known to use quoting, it only sets a warning.
+// checkMultiline checks a record that spans several lines, because a stray quotation mark can merge
+// several rows into one record. If that may have happened and the file's quoting was only guessed,
+// it returns an error. If the quoting was detected with confidence, it sets row.Warning instead. A
+// malformed record is always an error.
 func (t *tableReader) checkMultiline(r record, row *Row) error {
 	last := row.Line + r.numLines - 1
 	if r.malformed {
@@ -154,7 +156,8 @@ func (t *tableReader) checkFields(r record) error {
 	if want > 1 && slices.EqualFunc(r.fields, t.columns, isTitle) {
 		return errors.New("the row repeats the header")
 	}
-	// A row may omit the untitled columns that trailing delimiters add to the header.
+	// A header with trailing delimiters, such as "a,b,,", ends in untitled columns. A row may omit
+	// those columns.
 	if got <= want && !slices.ContainsFunc(t.columns[got:], func(c column) bool { return c.title != "" }) {
 		return nil
 	}

@@ -81,8 +81,9 @@ func decodeText(in *bufio.Reader) (text *bufio.Reader, changed bool, err error) 
 	return text, true, err
 }
 
-// endsLinesWithCR reports whether the first line ends with a carriage return alone, as in files
-// that spreadsheets save for the classic Mac OS. Quoted fields may contain either terminator.
+// endsLinesWithCR reports whether the first line ends with a carriage return and no line feed.
+// Spreadsheets use that terminator when they export for classic Mac OS. Line breaks inside quoted
+// fields are ignored, because they may use either style.
 func endsLinesWithCR(head []byte) bool {
 	head = bytes.TrimLeft(head, "\r\n")
 	end, quoted := bytes.IndexAny(head, "\r\n"), false
@@ -135,8 +136,8 @@ func (crToLF) Transform(dst, src []byte, _ bool) (nDst, nSrc int, err error) {
 	return n, n, err
 }
 
-// detectUTF16 recognizes UTF-16 by its byte order mark or, since files begin with an ASCII
-// character, by a zero byte in the first code unit.
+// detectUTF16 recognizes UTF-16 by its byte order mark. Without a mark, it assumes that the file
+// starts with an ASCII character, which has one zero byte in UTF-16.
 func detectUTF16(head []byte) (order binary.ByteOrder, isUTF16 bool) {
 	switch {
 	case len(head) < 2:

@@ -28,8 +28,8 @@ import (
 const (
 	// errorDomain is the domain of every ErrorInfo that Starling sends.
 	errorDomain = "starling"
-	// failureKeyPrefix followed by a node id is the metadata key for that replica's error, which is
-	// truncated to maxFailureBytes.
+	// A quorum failure lists each replica's error in Fault.Metadata, under the key failureKeyPrefix
+	// + node ID. Each error text is truncated to maxFailureBytes.
 	failureKeyPrefix = "failed-"
 	maxFailureBytes  = 200
 	// writeCutoffKey is the metadata key for the cutoff timestamp in a storage.LateWriteError. The
@@ -38,8 +38,9 @@ const (
 	// recordBytesKey is the metadata key for the size of a record that exceeded the reader's size
 	// limit.
 	recordBytesKey = "bytes"
-	// evictedKey is the metadata key that marks a REQUEST_TOO_OLD error as caused by eviction of
-	// request IDs, not by an ID that is older than the retry window. See Fault.RequestIDEvicted.
+	// evictedKey is a metadata key that distinguishes the two causes of REQUEST_TOO_OLD. It is set
+	// if newer writes may have evicted the request ID from the item (see Fault.RequestIDEvicted).
+	// It is absent if the request is older than the retry window.
 	evictedKey = "evicted"
 )
 
@@ -220,7 +221,7 @@ func OversizedRecordBytes(err error) int {
 }
 
 func quorumFault(q *coordinator.QuorumError) *Fault {
-	// The client prefixes the message with the name of its operation, so omit the coordinator's.
+	// Remove the operation name from the start of the message, because the client prepends one too.
 	message := strings.TrimPrefix(q.Error(), q.Op+": ")
 	f := &Fault{Code: codes.Unavailable, Message: message, Metadata: map[string]string{
 		"required": strconv.Itoa(q.Required), "received": strconv.Itoa(q.Received), "live": strconv.Itoa(q.Live),
@@ -293,8 +294,8 @@ func FromPeer(e *pb.PeerError) *Fault {
 func (f *Fault) setCodeFromReason() {
 	switch f.Reason {
 	case pb.Reason_REASON_CLOCK_OFFSET:
-		// The clock offset is between two nodes and is not the client's fault, so another node may
-		// succeed.
+		// The clocks of two nodes disagree. The client's clock is not at fault, so report
+		// NOT_READY, which lets the request be retried on another node.
 		f.Code, f.Reason = codes.Unavailable, pb.Reason_REASON_NOT_READY
 	case pb.Reason_REASON_NOT_READY, pb.Reason_REASON_OUTCOME_UNKNOWN, pb.Reason_REASON_DISK_FULL:
 		f.Code = codes.Unavailable
@@ -352,8 +353,9 @@ func FromBucketError(err error) *Fault {
 	return f
 }
 
-// ClassifyCoordinatorError classifies the error from an attempt to coordinate a write, so that the
-// node that received the write can decide whether to try another coordinator.
+// ClassifyCoordinatorError classifies the error of a coordinator that failed to complete a write.
+// The node that received the client's request uses the result to decide whether to try another
+// coordinator.
 func ClassifyCoordinatorError(err error) coordinator.FailureClass {
 	f := From(err)
 	retryable, mayHaveStarted := classifyFailure(err, f.Reason)

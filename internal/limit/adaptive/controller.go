@@ -2,9 +2,9 @@
 // adds latency but no throughput, and the capacity is not known in advance, so the limit is derived
 // from observed latency, as in TCP congestion control.
 //
-// Controller is the algorithm. Limiter wraps it with locking, a wait queue and permit expiry. Nodes
-// use it to shed requests that they cannot serve in time, and clients to hold back requests that
-// nodes would shed.
+// Controller is the algorithm. Limiter wraps it with locking, a wait queue and permit expiry. A
+// node uses a Limiter to shed requests that it cannot serve in time. A client uses a Limiter to
+// hold back requests that nodes would shed.
 package adaptive
 
 import "time"
@@ -34,11 +34,12 @@ const (
 	// unloaded latency. The second condition allows for distant nodes, which have high latency even
 	// without queuing.
 	baselineFactor = 3
-	// Requests that outlived their permits do not lower the limit as long as at least
-	// 1/fastShareDivisor of the window's requests were fast.
+	// Requests with the outcome Expired lower the limit only if less than 1/fastShareDivisor (a
+	// quarter) of the requests in the sampling window were fast.
 	fastShareDivisor = 4
-	// maxSlowThreshold caps the threshold derived from the baseline, so that a request that uses
-	// most of permitTTL counts as slow however high the baseline is.
+	// maxSlowThreshold is the latency above which a request always counts as slow, however high the
+	// unloaded latency is. It is below permitTTL, so that a request can count as slow before its
+	// permit expires.
 	maxSlowThreshold = 4 * permitTTL / 5
 )
 
@@ -52,8 +53,8 @@ type Controller struct {
 	opts     Options
 	limit    int
 	inFlight int
-	// baseline is the unloaded latency, measured when at most Min requests are in flight although
-	// the limit allows more. It is 0 if unknown.
+	// baseline is the unloaded latency, or 0 if unknown. It is sampled only while demand is low: at
+	// most opts.Min requests are in flight, and the limit would allow more.
 	baseline time.Duration
 
 	// Statistics of the current window.
@@ -64,7 +65,8 @@ type Controller struct {
 	numSlow      int
 	numShed      int
 	numExpired   int
-	// Count and total latency of the requests that started and ended with at most Min in flight.
+	// Samples for baseline: the number and total latency of requests that saw at most opts.Min
+	// requests in flight, both when they started and when they ended.
 	baselineSamples int
 	baselineTotal   time.Duration
 }
@@ -90,8 +92,8 @@ const (
 	Failed
 	// Shed means that the server was overloaded. The request counts as slow.
 	Shed
-	// Expired means that the request outlived its permit. It may be blocked on a hung peer rather
-	// than slowed by load, so it lowers the limit only if few other requests completed in time.
+	// Expired means that the request was still running after permitTTL. The cause may be a hung
+	// peer rather than load, so this outcome lowers the limit only if few other requests were fast.
 	Expired
 	// DoneFastPath is like Done, for a kind of request that is always much faster than the rest. It
 	// does not contribute to the estimate of the unloaded latency.
@@ -149,14 +151,15 @@ func (c *Controller) maybeEndWindow(now time.Time) {
 
 func (c *Controller) adjustLimit() {
 	if c.baselineSamples > 0 {
-		// The baseline drops immediately but rises slowly, so that a slow period, even the first
-		// one, does not become the reference.
+		// The baseline rises slowly, so that a period of high latency is not mistaken for normal.
+		// It drops immediately, which corrects a first measurement that was taken in such a period.
 		if mean := c.baselineTotal / time.Duration(c.baselineSamples); c.baseline == 0 || mean < c.baseline {
 			c.baseline = mean
 		} else {
 			c.baseline += (mean - c.baseline) / 64
 		}
 	}
+	// constrained means that the load reached the limit or used more than half of it.
 	constrained := c.hitLimit || 2*c.peakInFlight > c.limit
 	switch {
 	case c.numDone == 0 && c.numExpired == 0: // no samples

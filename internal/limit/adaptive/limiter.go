@@ -14,8 +14,9 @@ const (
 	permitTTL = 500 * time.Millisecond
 	// maxWaiters is the maximum length of the wait queue.
 	maxWaiters = 4096
-	// Waiters are served in FIFO order until they have waited waiterStaleAfter. Stale waiters then
-	// yield to fresh ones, except for one grant in every grantsPerStaleGrant.
+	// Blocked Acquire calls (waiters) get permits in FIFO order. A waiter becomes stale after
+	// waiterStaleAfter, and newer waiters then go first. To avoid starvation, one in every
+	// grantsPerStaleGrant permits still goes to a stale waiter.
 	waiterStaleAfter    = 100 * time.Millisecond
 	grantsPerStaleGrant = 4
 )
@@ -38,7 +39,8 @@ type Limiter struct {
 	mu         sync.Mutex
 	controller *Controller
 	// waiters is the queue of blocked Acquire calls, in arrival order.
-	waiters   []*waiter
+	waiters []*waiter
+	// numGrants counts the permits that were given to waiters.
 	numGrants uint64
 
 	// oldest and newest are the ends of a linked list of active permits in start order, which is
@@ -118,7 +120,8 @@ func (l *Limiter) Acquire(ctx context.Context) (*Permit, error) {
 	return nil, &LimitExceededError{Limit: l.Limit()}
 }
 
-// cancelWait removes w from the queue, or releases the permit that it was granted concurrently.
+// cancelWait removes w from the queue. If w has just been granted a permit, cancelWait releases
+// that permit instead.
 func (l *Limiter) cancelWait(w *waiter) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -167,7 +170,8 @@ func (l *Limiter) expirePermits() {
 	}
 }
 
-// AddQueueTime adds d, the time that the request waited before acquiring p, to its latency.
+// AddQueueTime adds d to the latency that is recorded for p's request. d is how long the request
+// waited before it acquired p.
 func (p *Permit) AddQueueTime(d time.Duration) {
 	p.l.mu.Lock()
 	defer p.l.mu.Unlock()
@@ -219,9 +223,11 @@ func (p *Permit) endLocked(outcome Outcome) {
 	}
 }
 
-// nextWaiter returns the index of the waiter to serve next, normally the oldest fresh one. If there
-// is none, and periodically so that stale waiters do not starve under slight overload, it picks the
-// newest stale waiter, which has the most time left. The caller must hold l.mu.
+// nextWaiter returns the index of the waiter to serve next. The caller must hold l.mu.
+//
+// It normally picks the oldest waiter that is not stale (see waiterStaleAfter). If all waiters are
+// stale, it picks the newest stale waiter, which has the most time left. It also does so
+// periodically, so that stale waiters do not starve under slight overload.
 func (l *Limiter) nextWaiter(now time.Time) int {
 	l.numGrants++
 	i, _ := slices.BinarySearchFunc(l.waiters, now.Add(-waiterStaleAfter), func(w *waiter, at time.Time) int {

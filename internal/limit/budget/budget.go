@@ -26,7 +26,7 @@ type Settings struct {
 	// disables the throttle.
 	MaxSlowdown float64
 	// InRepairWindow reports whether anti-entropy sessions and watermark rounds may start
-	// automatically at the given time. If nil, they always may.
+	// automatically at the given time. If it is nil, they may start at any time.
 	InRepairWindow func(time.Time) bool
 	Now            func() time.Time
 }
@@ -45,19 +45,19 @@ type Budget struct {
 	// repairRan is set if repair work ran, for this node or a peer, since the last call to tick.
 	// peerClientsSlow is set if a peer reported that repair is slowing down its clients.
 	repairRan, peerClientsSlow atomic.Bool
-	// clientsSlow is whether client latency was too high in the last sample. recentRequests is the
-	// number of requests in the last tick.
+	// clientsSlow is true if client latency was too high in the last complete sample.
+	// recentRequests is the number of client requests in the last tickInterval.
 	clientsSlow    atomic.Bool
 	recentRequests atomic.Int64
-	// adaptiveLimiter enforces the rate that the latency throttle has chosen. It imposes no limit
-	// while the throttle is at its maximum rate, because the jobs already enforce that rate
-	// themselves.
+	// adaptiveLimiter enforces the repair rate that throttle derives from client latency. While
+	// that rate is at its maximum, adaptiveLimiter is unlimited, because each job already enforces
+	// its configured rate.
 	adaptiveLimiter ByteLimiter
 
 	mu       sync.Mutex
 	throttle throttle
-	// The sample being accumulated: its latency histogram, its length in ticks, and whether repair
-	// ran during it.
+	// These fields accumulate the next client latency sample for throttle: a histogram, the number
+	// of ticks so far, and whether repair ran during those ticks.
 	sampleCounts      [numBuckets]uint32
 	sampleAgeTicks    int
 	repairRanInSample bool
@@ -91,8 +91,8 @@ func New(s Settings) *Budget {
 // ByteLimiter is a token bucket measured in bytes.
 type ByteLimiter struct{ *rate.Limiter }
 
-// newByteLimiter returns a ByteLimiter whose burst is also capped at 50 ms worth of bytes. A rate
-// of 0 is unlimited.
+// newByteLimiter returns a ByteLimiter with the given rate, where 0 means unlimited. Its burst size
+// is the smaller of burst and the bytes allowed in 50 ms.
 func newByteLimiter(bytesPerSecond, burst int64) ByteLimiter {
 	if bytesPerSecond == 0 {
 		return ByteLimiter{rate.NewLimiter(rate.Inf, math.MaxInt)}
@@ -118,8 +118,8 @@ func (b *Budget) InRepairWindow() bool {
 	return b.settings.InRepairWindow == nil || b.settings.InRepairWindow(b.settings.Now())
 }
 
-// SessionSlot is a handle on the node's single anti-entropy slot. Only the holder's session may
-// run.
+// SessionSlot is a handle on the lock that lets a node run only one anti-entropy session (a
+// comparison with a peer) at a time.
 type SessionSlot struct {
 	b    *Budget
 	held bool
@@ -150,9 +150,9 @@ func (t *SessionSlot) Release() {
 	}
 }
 
-// Yield is called by a background anti-entropy session before each step. It releases the slot,
-// waits until the latency throttle admits cost bytes, and reacquires the slot. Meanwhile, a session
-// that a caller is waiting for can run. cost is the size of the previous step.
+// Yield releases the slot, waits until the latency throttle admits cost bytes, and reacquires the
+// slot. A background anti-entropy session calls Yield before each step, with the size of its
+// previous step as cost. Releasing the slot lets an on-demand session run during the wait.
 func (t *SessionSlot) Yield(ctx context.Context, cost int) error {
 	t.Release()
 	began := t.b.settings.Now()
@@ -170,14 +170,15 @@ func (b *Budget) ThrottledTime() time.Duration { return time.Duration(b.throttle
 // WaitForThrottle blocks until the latency throttle admits cost bytes or ctx is done.
 func (b *Budget) WaitForThrottle(ctx context.Context, cost int) error {
 	b.repairRan.Store(true)
-	// tick may clear the flag during the wait. Set it again on return, so that the caller's next
-	// work also counts as repair activity.
+	// Budget.tick may clear repairRan during the wait. Set it again on return, so that the work
+	// that follows the wait also counts as repair activity.
 	defer b.repairRan.Store(true)
 	return b.adaptiveLimiter.WaitBytes(ctx, cost)
 }
 
-// NewScanPacer paces a scan that has no rate limit. The returned function is called after each
-// chunk and sleeps three times as long as the chunk took, up to a second.
+// NewScanPacer returns a function that slows down a scan that has no configured rate limit. The
+// scan calls the function after each chunk. The function sleeps three times as long as the chunk
+// took, but at most a second.
 func NewScanPacer(ctx context.Context) func(read int) error {
 	last := time.Now()
 	return func(int) error {

@@ -19,11 +19,11 @@ const (
 	// minActiveRequests is the number of requests per tick at which a node is considered to have
 	// active clients.
 	minActiveRequests = 5
-	// The latency histogram is log-linear: each power of two of microseconds has four sub-buckets,
-	// so a percentile is off by at most 25%.
+	// The latency histogram is log-linear: each range from 2^k to 2^(k+1) microseconds is divided
+	// into four equal buckets, so a percentile is off by at most 25%.
 	subBucketBits = 2
 	subBuckets    = 1 << subBucketBits
-	// numBuckets covers latencies of more than an hour.
+	// numBuckets covers latencies up to 2^35 microseconds, or about 9.5 hours.
 	numBuckets = 34 * subBuckets
 )
 
@@ -59,8 +59,9 @@ func (b *Budget) ClientLoad() (active, slow bool) {
 	return b.recentRequests.Load() >= minActiveRequests, b.clientsSlow.Load()
 }
 
-// OnPeerRead records a read made for a peer's background work, and returns the result of
-// ClientLoad, which the caller sends to that peer in its reply.
+// OnPeerRead records that this node read data for a peer's background job, which counts as repair
+// activity. It returns the result of ClientLoad. The caller includes that result in its reply, so
+// that the peer can slow down.
 func (b *Budget) OnPeerRead() (active, slow bool) {
 	b.repairRan.Store(true)
 	return b.ClientLoad()

@@ -8,20 +8,22 @@ import (
 	"golang.org/x/time/rate"
 )
 
-// While clients are active, range streaming uses slow start: its rate doubles every rampInterval up
+// While clients are active, range streaming uses slow start: the rate doubles every rampInterval up
 // to the configured limit, and halves while client latency is too high. Latency feedback lags by
-// seconds, so at full speed a short rebalance would hurt clients and finish before the throttle
-// could react. Besides bytes, the limiter also limits requests to source nodes, whose cost is
-// counted in units called steps. Bytes alone would not suffice, because two nodes that already
-// share most items read a lot but send little.
+// seconds. If streaming started at full speed, a short rebalance would hurt clients and finish
+// before the throttle could react.
+//
+// StreamLimiter limits both the bytes received and the requests sent to source nodes. A byte limit
+// alone is not enough: two nodes that already share most items read a lot but send little. The cost
+// of a request is measured in steps, where one step is one Merkle hash comparison.
 const (
 	initialByteRate        = 1 << 20 // bytes per second
 	initialRequestCostRate = 8       // steps per second
 	rampInterval           = 10 * time.Second
 	maxDoublings           = 21
-	// CompareRequestCost and PageRequestCost are the request costs to pass to
-	// StreamLimiter.WaitForRequest. Fetching a page of items costs as much as two hash comparisons,
-	// because the source reads it and the receiver merges it.
+	// CompareRequestCost and PageRequestCost are the values for the steps argument of
+	// StreamLimiter.WaitForRequest. Fetching a page of items costs twice as much as comparing
+	// hashes, because the source must read the page and the receiver must merge it.
 	CompareRequestCost = 1
 	PageRequestCost    = 2
 	// sourceClientsTTL is how long a source's report of active clients remains valid. A source node
@@ -29,8 +31,9 @@ const (
 	sourceClientsTTL = 2 * time.Second
 )
 
-// StreamLimiter paces the ranges streamed to this node during a rebalance. It also considers the
-// clients of the source nodes, because a joining node has no clients but reads from nodes that do.
+// StreamLimiter limits the rate at which ranges are streamed to this node during a rebalance. It
+// considers client load on the source nodes as well as on this node. A joining node has no clients
+// yet, but streaming to it can slow down the clients of the source nodes.
 type StreamLimiter struct {
 	b              *Budget
 	byteLimiter    ByteLimiter
@@ -50,9 +53,10 @@ type StreamLimiter struct {
 type slowStart struct {
 	doublings     int
 	intervalStart time.Time
-	// numReports counts the client load reports in the current interval, and numSlowReports the
-	// ones with high latency. A single report is noisy: one request in fifty may be slow by chance,
-	// and with several nodes that is nearly always true of one of them.
+	// numReports counts the client load reports in the current interval. numSlowReports counts the
+	// reports of high latency among them. A single report is too noisy to act on. Its p99 may be
+	// based on only 50 requests, so one outlier makes it slow, and with several nodes some node
+	// nearly always has an outlier.
 	numReports, numSlowReports int
 }
 
@@ -62,9 +66,9 @@ func (g *slowStart) observe(slow bool) {
 	}
 }
 
-// maybeAdjust updates the streaming rate once per rampInterval. It halves the rate if more than
-// half of the reports were slow, which means that latency is at its limit (see throttle.isSlow). It
-// doubles the rate if at most a third were slow.
+// maybeAdjust updates the streaming rate once per rampInterval. If more than half of the client
+// load reports were slow, client latency has reached its limit (see throttle.isSlow), and the rate
+// is halved. If at most a third were slow, the rate is doubled.
 func (g *slowStart) maybeAdjust(now time.Time) {
 	if now.Sub(g.intervalStart) < rampInterval {
 		return
@@ -79,9 +83,9 @@ func (g *slowStart) maybeAdjust(now time.Time) {
 	*g = slowStart{doublings: n, intervalStart: now}
 }
 
-// Begin marks the start of streaming. It resets the rate to its initial value, unless streaming was
-// active within rampInterval. Committing a new ring epoch interrupts streaming, which resumes at
-// once with the remaining ranges; the exception lets it keep its rate.
+// Begin marks the start of streaming and resets the rate to its initial value. It skips the reset
+// if streaming was active within the last rampInterval. Each new ring epoch briefly interrupts
+// streaming, and such an interruption should not restart slow start.
 func (p *StreamLimiter) Begin() {
 	now := p.b.settings.Now()
 	p.mu.Lock()
@@ -91,8 +95,9 @@ func (p *StreamLimiter) Begin() {
 	}
 }
 
-// WaitForRequest blocks until the next request may be sent to a source. steps is the cost of that
-// request, and cost is the size in bytes of the previous page.
+// WaitForRequest blocks until the next request may be sent to a source node. steps is
+// CompareRequestCost or PageRequestCost, depending on the request. cost is the size in bytes of the
+// previous page, which is charged to the latency throttle.
 func (p *StreamLimiter) WaitForRequest(ctx context.Context, steps, cost int) error {
 	p.UpdateRates()
 	if err := p.requestLimiter.WaitN(ctx, steps); err != nil || p.b.settings.StreamRate == 0 {
@@ -114,8 +119,9 @@ func (p *StreamLimiter) WaitBytes(ctx context.Context, bytes int) error {
 	return p.byteLimiter.WaitBytes(ctx, bytes)
 }
 
-// ObserveSource records the client load reported by a source. If there are no clients, the first
-// report raises the rate to the configured maximum.
+// ObserveSource records a source node's report of whether it has active clients and whether their
+// latency is too high. If neither the sources nor this node have clients, slow start is skipped and
+// the rate rises to the configured maximum at once.
 func (p *StreamLimiter) ObserveSource(clients, slow bool) {
 	localClients, localSlow := p.b.ClientLoad()
 	now := p.b.settings.Now()
@@ -145,8 +151,8 @@ func (p *StreamLimiter) noClientsLocked(now time.Time) bool {
 	return !localClients && p.sourceReplied && now.Sub(p.lastSourceClientsTime) >= sourceClientsTTL
 }
 
-// updateRatesLocked sets the byte and step rates. If the configured rate is 0, both stay unlimited.
-// The caller must hold p.mu.
+// updateRatesLocked sets the rates of byteLimiter and requestLimiter. If Settings.StreamRate is 0,
+// both stay unlimited. The caller must hold p.mu.
 func (p *StreamLimiter) updateRatesLocked(now time.Time) {
 	p.lastUsed = now
 	p.slowStart.maybeAdjust(now)

@@ -2,11 +2,13 @@ package budget
 
 import "time"
 
-// throttle derives the repair rate from client latency by multiplicative increase and decrease:
-// each sample raises the rate by 25% if latency is acceptable and halves it otherwise. Additive
-// increase would be too slow for the three orders of magnitude between the rates of a busy and an
-// idle node. The baseline is learned while repair is idle, so it follows slowdowns that repair did
-// not cause. throttle does no I/O and reads no clock.
+// throttle derives the repair rate from client latency. Each sample raises the rate by 25% if
+// latency is acceptable, and halves the rate otherwise. The increase is multiplicative because the
+// rates of a busy and an idle node are orders of magnitude apart. Additive increase would be too
+// slow.
+//
+// Latency is compared with a baseline that is measured while repair is idle. The baseline therefore
+// adapts to slowdowns that repair did not cause. throttle does no I/O and reads no clock.
 type throttle struct {
 	maxRate     float64 // bytes per second
 	maxSlowdown float64 // allowed latency as a multiple of baseline; 0 disables the throttle
@@ -69,8 +71,9 @@ func (t *throttle) observe(s sample) (slow bool) {
 	return slow
 }
 
-// updateBaseline folds s into the baseline. Until a sample with repair idle is available, it also
-// accepts samples taken at or below the starting rate, because repair may never be idle.
+// updateBaseline adds s to the moving average in t.baseline. Normally it uses only samples taken
+// while repair was idle. But repair may never be idle, so until the first such sample, it also uses
+// samples taken while repair ran at or below its starting rate.
 func (t *throttle) updateBaseline(s sample) {
 	switch {
 	case !s.repairIdle && (t.hasIdleSample || t.rate > t.maxRate/startRateDivisor):
@@ -82,9 +85,9 @@ func (t *throttle) updateBaseline(s sample) {
 	t.hasIdleSample = t.hasIdleSample || s.repairIdle
 }
 
-// isSlow reports whether p99 is too high. The threshold is only halfway between the baseline and
-// the maximum allowed latency. Once the rate has converged, about half of the samples exceed the
-// threshold, so it must leave a margin.
+// isSlow reports whether p99 is too high. The threshold is halfway between the baseline and the
+// maximum allowed latency. The margin is needed because the throttle makes latency oscillate around
+// the threshold, so many samples exceed it.
 func (t *throttle) isSlow(p99 time.Duration) bool {
 	return t.baseline > 0 && p99 > negligibleLatency && float64(p99) > (1+t.maxSlowdown)/2*float64(t.baseline)
 }

@@ -1,9 +1,9 @@
 // Package inflight limits the number and total size of the requests that a node runs concurrently.
 //
-// A Gate rejects a request over the limit immediately, because waiting would only move the load to
-// an unaccounted queue. A UserLimiter prevents one user from taking all of the capacity. Large
-// requests, of which only a few fit in memory, do wait: each acquires a Reservation from a
-// MemoryPool.
+// A Gate immediately rejects requests that exceed its limits, because waiting requests would form a
+// queue that no limit covers. A UserLimiter prevents one user from taking all of the capacity.
+// Large requests are allowed to wait, because only a few fit in memory at once. Each of them
+// acquires a Reservation from a MemoryPool.
 package inflight
 
 import (

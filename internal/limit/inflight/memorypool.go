@@ -13,9 +13,10 @@ import (
 type MemoryPool struct {
 	capacity int64
 	sem      *semaphore.Weighted
-	// turnstile lets one new request at a time wait for sem. A request that grows its reservation skips
-	// the turnstile, because it keeps its data in memory while it waits. At the end of a long queue,
-	// any number of such requests could accumulate.
+	// turnstile lets only one new request at a time wait for sem, which keeps sem's queue short. A
+	// request that enlarges an existing reservation bypasses the turnstile. Such a request gives up
+	// its reservation while it waits, but its data stays in memory. If these requests had to wait
+	// behind all new requests, their unaccounted memory could grow without bound.
 	turnstile *semaphore.Weighted
 }
 
@@ -24,22 +25,24 @@ func NewMemoryPool(bytes int64) *MemoryPool {
 	return &MemoryPool{capacity: bytes, sem: semaphore.NewWeighted(bytes), turnstile: semaphore.NewWeighted(1)}
 }
 
-// Reservation is one request's reservation in a MemoryPool. The zero value is an empty quota. It is
-// safe for concurrent use.
+// Reservation is the memory that one request holds in a MemoryPool. The zero value holds no memory.
+// It is safe for concurrent use.
 type Reservation struct {
 	mu       sync.Mutex
 	pool     *MemoryPool
 	bytes    int64
 	growDone chan struct{} // non-nil while a goroutine waits for the pool; closed when that wait ends
-	frozen   bool
+	// frozen is set by Freeze and Release. A frozen reservation cannot grow.
+	frozen bool
 }
 
 // ErrReservationFrozen is returned by Grow after Freeze or Release has been called.
 var ErrReservationFrozen = errors.New("the request has already finished")
 
-// Grow blocks until the quota holds at least the given bytes, capped at the pool's capacity. It
-// releases the current reservation before it waits, because requests that hold memory while waiting
-// could deadlock. If ctx ends first, Grow returns an *OverloadError.
+// Grow blocks until the reservation holds at least the given number of bytes, capped at the pool's
+// capacity. Before it waits, Grow returns the currently reserved bytes to the pool, because
+// requests that hold memory while waiting could deadlock. If ctx ends first, Grow returns an
+// *OverloadError.
 func (s *Reservation) Grow(ctx context.Context, pool *MemoryPool, bytes int64) error {
 	bytes = min(bytes, pool.capacity)
 	s.mu.Lock()
@@ -65,8 +68,8 @@ func (s *Reservation) Grow(ctx context.Context, pool *MemoryPool, bytes int64) e
 	return nil
 }
 
-// TryGrow is the non-blocking form of Grow. It reports whether it succeeded, and leaves the quota
-// unchanged on failure.
+// TryGrow is the non-blocking form of Grow. It reports whether it succeeded, and leaves the
+// reservation unchanged on failure.
 func (s *Reservation) TryGrow(pool *MemoryPool, bytes int64) bool {
 	bytes = min(bytes, pool.capacity)
 	s.mu.Lock()
@@ -133,7 +136,7 @@ func (s *Reservation) Freeze() {
 	s.frozen = true
 }
 
-// Release ends the quota and returns its memory to the pool. It is idempotent.
+// Release returns the reserved memory to the pool and prevents further growth. It is idempotent.
 func (s *Reservation) Release() {
 	s.mu.Lock()
 	defer s.mu.Unlock()

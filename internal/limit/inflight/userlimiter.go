@@ -14,15 +14,16 @@ type UserLimiter struct {
 	// stripes holds the in-flight counts, indexed by a hash of the user name. Users whose names
 	// collide share a limit. The seed is random, so collisions differ between nodes.
 	stripes [numStripes]stripe
-	// lastContentionNanos is when the node last rejected a user who had less than half of the
-	// limit, in Unix nanoseconds.
+	// lastContentionNanos is when users last competed for capacity, in Unix nanoseconds. The sign
+	// of contention is that the node rejects a request although its user holds less than half of
+	// the concurrency limit.
 	lastContentionNanos atomic.Int64
 }
 
 const (
 	numStripes = 1024
-	// contentionWindow is how long the per-user limit applies after the node has rejected a user
-	// who had less than half of the concurrency limit.
+	// contentionWindow is how long per-user limits are enforced after the last sign of contention
+	// (see lastContentionNanos).
 	contentionWindow = 10 * time.Second
 )
 
@@ -35,8 +36,8 @@ type stripe struct {
 type Kind uint8
 
 // Request kinds. Short is a small single-item request, Streaming is a scan, and Long is any request
-// without a kind of its own. Streaming and the kinds after it are long-lived and never yield their
-// slots to other users, so the per-user limit always applies to them.
+// that fits no other kind. Streaming, ChangeFeed and WaitChange requests can hold their slots
+// indefinitely, so the per-user limit applies to them even without contention.
 const (
 	Short Kind = iota
 	Long
@@ -71,9 +72,10 @@ func (s *UserLimiter) Acquire(user string, kind Kind, limit func() int, now time
 	return UserSlot{s, count}, nil
 }
 
-// ReleaseRejected releases the slot of a request that the node then rejected as overloaded. If the
-// user had less than half of the limit, the node is contended, and per-user limits apply for the
-// next contentionWindow. limit returns the node's concurrency limit, as in Acquire.
+// ReleaseRejected releases the slot of a request that passed Acquire but was then rejected because
+// the node is overloaded. If this user holds less than half of the node's limit, other users are
+// taking most of the capacity. Per-user limits are then enforced for the next contentionWindow.
+// limit returns the node's concurrency limit, as in Acquire.
 func (t UserSlot) ReleaseRejected(limit func() int, now time.Time) {
 	if t.limiter != nil && t.count.Add(-1) < int64(max(1, limit()/2)) {
 		t.limiter.lastContentionNanos.Store(now.UnixNano())

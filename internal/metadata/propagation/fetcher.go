@@ -43,12 +43,12 @@ type Options struct {
 }
 
 const (
-	// pollInterval is how often Run checks the peers without a call to Wake, and how often it
-	// retries peers whose fetch failed.
+	// pollInterval is how often Run checks the peers' fingerprints if nothing wakes it earlier.
+	// Failed fetches are retried at the same interval.
 	pollInterval = 5 * time.Second
-	// A fetch is delayed by a random time of up to jitterPerPeer for each peer, capped at
-	// maxJitter. The delay lets most nodes fetch an update from each other instead of from its
-	// origin.
+	// Each fetch is delayed by a random time of up to min(jitterPerPeer * number of peers,
+	// maxJitter). Because of the delay, most nodes fetch an update from each other rather than from
+	// the node that made it.
 	jitterPerPeer, maxJitter = 5 * time.Millisecond, 5 * time.Second
 )
 
@@ -62,7 +62,8 @@ type Fetcher struct {
 // New returns a Fetcher, which is idle until Run is called.
 func New(o Options) *Fetcher { return &Fetcher{opts: o, wake: make(chan struct{}, 1)} }
 
-// ShortenBackoff signals that this node's or a peer's fingerprint has changed. It never blocks.
+// ShortenBackoff wakes Run, so that it checks the peers now rather than at the next poll. Call it
+// when this node's or a peer's metadata fingerprint has changed. It never blocks.
 func (s *Fetcher) ShortenBackoff() { workers.Notify(s.wake) }
 
 // Run fetches metadata until ctx is done.
@@ -81,8 +82,8 @@ func (s *Fetcher) Run(ctx context.Context) {
 	}
 }
 
-// fetch fetches from one peer at a time until no eligible peer has metadata that this node has not
-// merged yet.
+// fetch fetches metadata from one peer at a time until no peer has anything new. It skips peers
+// whose last fetch failed recently.
 func (s *Fetcher) fetch(ctx context.Context) {
 	for {
 		peers := s.opts.Source.Peers()

@@ -3,9 +3,10 @@ package propagation
 // maxFingerprints limits the number of fingerprints that a peerSelector remembers.
 const maxFingerprints = 4096
 
-// peerSelector chooses the peer to fetch metadata from. Merging is monotonic, so a document that
-// has been merged once never needs to be fetched again from any peer with that fingerprint. There
-// is no push: a peer that is behind sees this node's fingerprint and fetches from it.
+// peerSelector chooses the peer to fetch metadata from. Merging the same metadata twice has no
+// effect, so the selector remembers the fingerprints (hashes) that it has merged and skips peers
+// that advertise them. The selector need not look for peers that are behind: such a peer sees this
+// node's fingerprint and fetches the metadata itself.
 type peerSelector struct {
 	mergedFingerprints map[uint64]bool // fingerprints of documents that have been merged
 	failedPeers        map[Peer]bool   // peers whose fetch failed since clearFailures

@@ -7,8 +7,9 @@ import (
 	"github.com/starling-db/starling/causal"
 )
 
-// ArchiveCopy holds the users, password hashes and grants of a cluster for its backup archive. It
-// never holds the cluster's shared keys. It is immutable, and the zero value is empty.
+// ArchiveCopy is a snapshot of a cluster's users, password hashes and grants, as stored in the
+// backup archive. It never includes the cluster's shared secret keys. It is immutable, and the zero
+// value is empty.
 type ArchiveCopy struct{ doc Document }
 
 // ArchiveCopy returns this node's current users and grants.
@@ -69,9 +70,9 @@ type Backup struct {
 	PasswordConflicts []string
 }
 
-// BackupAt returns the grants and passwords that were in effect at the timestamp at. It
-// reconstructs them from two archived copies: before is the last one that was written before that
-// timestamp, and next is the one that followed it. Either may be empty.
+// BackupAt reconstructs the grants and passwords that were in effect at the given time. It needs
+// the two archived copies around that time: "before" is the last copy written before it, and "next"
+// is the following copy. Either copy may be empty.
 func BackupAt(at causal.HLC, before, next ArchiveCopy) *Backup {
 	state := Document{entries: make(map[grant]grantState), passwords: make(map[string]passwordState)}
 	for _, c := range []ArchiveCopy{before, next} {
@@ -99,8 +100,9 @@ func BackupAt(at causal.HLC, before, next ArchiveCopy) *Backup {
 	return b
 }
 
-// FilterBucketGrants removes the grants that name a single bucket, unless keep accepts that bucket.
-// A grant on a dropped bucket must not apply to a later bucket of the same name.
+// FilterBucketGrants removes the grants on each bucket for which keep returns false. Wildcard and
+// cluster-wide grants are not affected. Filtering ensures that a grant on a dropped bucket does not
+// apply to a later bucket of the same name.
 func (b *Backup) FilterBucketGrants(keep func(name string, id uint64) bool) {
 	b.grants = slices.DeleteFunc(b.grants, func(g grant) bool { return g.bucketID != 0 && !keep(g.bucket, g.bucketID) })
 }
@@ -139,22 +141,22 @@ type ImportResult struct {
 	// KeptPasswords lists the users whose archived password is skipped because their password was
 	// set or removed in this cluster.
 	KeptPasswords []string
-	// KeptRevocations lists the users and roles that do not get a grant because it was revoked in
-	// this cluster.
+	// KeptRevocations lists the users and roles for which an archived grant is skipped, because the
+	// grant was revoked in this cluster.
 	KeptRevocations []string
-	// MergedNames lists the users and roles of this cluster that gain an archived grant, password
-	// or member because the backup uses the same name.
+	// MergedNames lists the users and roles that exist both in this cluster and in the backup, and
+	// to which the import adds a grant, a password or a role member.
 	MergedNames []string
 }
 
-// Import adds the grants and passwords of a backup to this cluster, or only reports the effect if
-// apply is false. A grant on a single bucket is bound to the bucket that has its name now, so with
-// apply these buckets must exist.
+// Import adds the grants and passwords of a backup to this cluster. If apply is false, it only
+// reports what would change. A grant on a specific bucket is attached to this cluster's bucket of
+// the same name. That bucket must exist if apply is true.
 //
 // Import never overrides a grant, revocation or password of this cluster, so it is idempotent and
-// takes no access away. Imported entries get empty version vectors. As a result, a revocation or
-// password change that has not reached this node yet still wins when it arrives, and no existing
-// token becomes invalid.
+// takes no access away. Imported entries are recorded as having seen no revocations (see
+// grantState). As a result, a revocation or password change that has not reached this node yet
+// still wins when it arrives, and no existing token becomes invalid.
 func (m *Manager) Import(b *Backup, apply bool) (out ImportResult, err error) {
 	err = m.update(func(d *Document) (*Document, error) {
 		at, err := m.opts.Clock.NowAfter(0)
@@ -194,12 +196,13 @@ func (m *Manager) Import(b *Backup, apply bool) (out ImportResult, err error) {
 type localNames struct {
 	// namesInUse holds the names that have a grant or a password, and the roles that have a member.
 	namesInUse map[string]bool
-	// removedUsers holds the users who have no grant and whose password was removed. Revoking all
-	// permissions of a user also removes the password. If the user had no grants in this cluster,
-	// the removed password is the only record of that revocation.
+	// removedUsers holds the users who have no grant and whose password was removed. Import treats
+	// them as fully revoked and skips their archived grants. Revoking all permissions of a user
+	// also removes the password. If the user had no grants in this cluster, the removed password is
+	// the only record of that revocation.
 	removedUsers map[string]bool
-	// revokedGrants holds the revoked grants with bucketID set to 0, because a restored bucket has
-	// a new ID.
+	// revokedGrants holds the revoked grants. Their bucketID is set to 0 so that they match by
+	// bucket name, because restoring a bucket can change its ID.
 	revokedGrants map[grant]bool
 }
 

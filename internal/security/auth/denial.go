@@ -9,8 +9,9 @@ import (
 	pb "github.com/starling-db/starling/proto/starling/v1"
 )
 
-// maxSuggestedPrefixBytes limits the prefix that an error message repeats. A longer one gets no
-// suggestion, because a truncated prefix would grant access to more keys.
+// maxSuggestedPrefixBytes is the longest key prefix for which a DeniedError suggests a "starling
+// user grant --prefix" command. A longer prefix cannot simply be truncated, because the command
+// would then grant access to more keys.
 const maxSuggestedPrefixBytes = 256
 
 // DeniedError is returned if a user lacks the permission for a call.
@@ -43,8 +44,9 @@ func (e *DeniedError) Summary() string {
 	}
 }
 
-// advice suggests the narrowest grant that allows the call. It suggests no command if that grant
-// would also cover other buckets, unrelated keys or all administration.
+// advice explains how to obtain the missing permission, if possible with a command for the
+// narrowest sufficient grant. It omits the command if that grant would be too broad: the admin
+// permission, or a grant that also covers other buckets or unrelated keys.
 func (e *DeniedError) advice() string {
 	m := e.Missing
 	grant := func(flags ...string) string {

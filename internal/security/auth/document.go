@@ -36,7 +36,9 @@ type Document struct {
 	fingerprint   uint64
 }
 
-// grant identifies a permission or role that can be granted to a user or role.
+// grant assigns either a permission or a role to a grantee, which is a user or a role. bucket and
+// prefix limit the scope of a permission. bucket is a name or a pattern that ends in "*", and
+// prefix is a partition key prefix.
 type grant struct {
 	grantee    string
 	permission pb.Right
@@ -48,10 +50,10 @@ type grant struct {
 
 // grantState is the replicated state of one grant. It is immutable.
 type grantState struct {
-	// revocations is a version vector that holds each node's latest revocation of this grant.
-	// revocationsSeenAtGrant is the value that revoked had on the granting node when the grant was
-	// made. The grant is active only if revocationsSeenAtGrant includes every revocation in
-	// revoked.
+	// revocations is a version vector: it maps each node to the timestamp of that node's latest
+	// revocation of this grant. revocationsSeenAtGrant is the granting node's copy of that vector
+	// at the time of the grant. The grant is active only if no entry in revocations is newer than
+	// in that copy. A concurrent revocation therefore wins.
 	revocations, revocationsSeenAtGrant map[ring.NodeID]uint64
 	grantedAt                           causal.HLC
 }
@@ -88,8 +90,9 @@ func (e grantState) merge(o grantState) grantState {
 	return out
 }
 
-// vectorGreater reports whether a sorts after b in a total order that extends the partial order of
-// version vectors.
+// vectorGreater reports whether version vector a sorts after b, comparing their entries in node ID
+// order. If a dominates b, the result is true. Concurrent vectors get an arbitrary order that is
+// the same on all nodes.
 func vectorGreater(a, b map[ring.NodeID]uint64) bool {
 	nodes := slices.Collect(maps.Keys(a))
 	for node := range b {
@@ -227,8 +230,9 @@ func (d *Document) withEntries(entries map[grant]grantState) Document {
 	return Document{entries: entries, keys: d.keys, passwords: d.passwords, revokedTokens: d.revokedTokens}
 }
 
-// withEncodingWithinLimit is encode for changes that add access, and returns ErrDocumentTooLarge if
-// the result is too large. Revocations are exempt from the limit so that they always succeed.
+// withEncodingWithinLimit is like withEncoding, but returns ErrDocumentTooLarge if the result
+// exceeds maxDocumentBytes. It is used for changes that add access. Revocations are exempt from the
+// limit so that they always succeed.
 func (d Document) withEncodingWithinLimit() (*Document, error) {
 	next, err := d.withEncoding()
 	if err == nil && len(next.bytes) > maxDocumentBytes {

@@ -14,12 +14,13 @@ import (
 )
 
 // defaultCost holds the Argon2id parameters for new hashes. Each hash records its own parameters,
-// so they can change. Less memory with more passes takes as long to compute and causes less garbage
-// collection, which would delay reads.
+// so changing these values does not break stored hashes. The values favor more passes over more
+// memory. Hashing takes just as long that way but triggers fewer garbage collections, which would
+// delay client reads.
 var defaultCost = argon2Params{memoryKiB: 7 << 10, passes: 5, threads: 1}
 
-// maxCost limits the parameters accepted in a stored hash, which a later release may have created
-// with a higher cost.
+// maxCost holds the highest Argon2id parameters that a stored hash may have. It exceeds defaultCost
+// because a later release may create hashes with a higher cost.
 var maxCost = argon2Params{memoryKiB: 256 << 10, passes: 16, threads: 16}
 
 const (
@@ -92,5 +93,6 @@ func parseHash(text string) (h hash, err error) {
 	return h, nil
 }
 
-// dummyHash is checked for users without a password, so that timing does not reveal such users.
+// dummyHash is used as the hash of a user who has no password. Login then takes the usual time,
+// so its timing does not reveal which users have passwords.
 var dummyHash = hash{defaultCost, make([]byte, saltBytes), make([]byte, digestBytes)}

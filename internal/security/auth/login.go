@@ -20,9 +20,9 @@ const (
 	LoginTTL = 12 * time.Hour
 	// maxHashWaiters limits the number of callers that wait for their turn to hash a password.
 	maxHashWaiters = 64
-	// Failed logins are treated as password guessing once they exceed a burst of failureBurst and a
-	// rate of one per ten seconds. Each further failure keeps its hashing slot idle for
-	// failureDelay, which limits the CPU time that guessing can take from reads and writes.
+	// A node allows a burst of failureBurst failed logins, plus one every ten seconds. It treats
+	// further failures as password guessing: each holds its slot in Authenticator.hashSem for an
+	// extra failureDelay. That limits the CPU time that guessing can take from reads and writes.
 	failureBurst = 10
 	failureDelay = time.Second
 )
@@ -49,9 +49,10 @@ func (e *BackoffError) Error() string {
 // Authenticator verifies and sets passwords. It limits concurrent hashing, which is expensive in
 // memory and CPU time.
 type Authenticator struct {
-	manager        *Manager
-	now            func() time.Time
-	random         io.Reader
+	manager *Manager
+	now     func() time.Time
+	random  io.Reader
+	// hashSem is a semaphore with one slot for each password that may be hashed concurrently.
 	hashSem        chan struct{}
 	failureDelay   time.Duration // defaults to the constant failureDelay
 	failureLimiter *rate.Limiter
@@ -59,8 +60,9 @@ type Authenticator struct {
 	failureBackoff loginThrottle
 }
 
-// admissionCounter counts the callers that hold or wait for a hashing slot. One address may use at
-// most a sixteenth of the limit, so that it cannot lock out other clients.
+// admissionCounter limits the number of callers that are hashing a password or waiting to do so.
+// One client address may use at most a sixteenth of the limit, so that it cannot lock out other
+// clients.
 type admissionCounter struct {
 	mu     sync.Mutex
 	total  int

@@ -52,8 +52,8 @@ type Manager struct {
 	opts    Options
 	mu      sync.Mutex // serializes updates, including their disk writes
 	current atomic.Pointer[snapshot]
-	// revocationCutoffMs is the expiration time, in Unix milliseconds, below which revoked tokens
-	// are not stored. It is guarded by mu.
+	// revocationCutoffMs is a time in Unix milliseconds. Tokens that expired before it are invalid
+	// anyway, so their revocations are no longer stored. It is guarded by mu.
 	revocationCutoffMs int64
 }
 
@@ -135,7 +135,8 @@ func (m *Manager) RotateKeys(now time.Time, random io.Reader) error {
 	})
 }
 
-// update persists and publishes the Document that change returns. change runs with m.mu held.
+// update calls the change callback with m.mu held, and persists and publishes the resulting
+// Document.
 func (m *Manager) update(change func(*Document) (*Document, error)) error {
 	changed, err := m.applyAndPersist(change)
 	if changed {
@@ -199,9 +200,10 @@ func (m *Manager) GrantOrRevoke(grants []*pb.Grant, revoke bool) error {
 	})
 }
 
-// revoke returns d with g revoked. If g names neither a permission nor a role, it revokes
-// everything that the grantee has, including the password and tokens. A revocation is recorded even
-// if the grant is not active locally, because it may be active across a network partition.
+// revoke returns d with g revoked. If g names neither a permission nor a role, revoke removes
+// everything that the grantee has, including the password and tokens. The revocation is recorded
+// even if the grant is not active on this node, because a node on the other side of a network
+// partition may have made the grant.
 func (m *Manager) revoke(d *Document, g grant, at causal.HLC) (*Document, error) {
 	var toRevoke []grant
 	all := g.permission == 0 && g.role == ""
@@ -272,8 +274,9 @@ func (m *Manager) ListGrants() (out []*pb.Grant) {
 	return out
 }
 
-// HasPrincipal reports whether a user or role exists as far as this node knows: it has a password,
-// or it appears in a grant that was made at some time. Certificates and tokens are not recorded.
+// HasPrincipal reports whether this node knows a user or role of the given name. A name is known if
+// it has a password or appears in a grant, even a revoked grant. A user who has only a certificate
+// or a token is unknown, because issuing these leaves no record.
 func (m *Manager) HasPrincipal(name string) bool {
 	d := m.current.Load().doc
 	for g, e := range d.entries {

@@ -32,13 +32,14 @@ func validateUserName(name string) error {
 	return nil
 }
 
-// passwordState is the replicated state of a user's password. It is immutable. Each change counts
-// as a revocation followed by a grant, so a password is active only if the node that set it had
-// observed all other changes. If a password is changed on both sides of a network partition,
-// neither change wins, and the user has no valid password or tokens until the password is set
-// again.
+// passwordState is the replicated state of a user's password. It is immutable.
+//
+// It uses grantState to detect concurrent changes: each change revokes the old password and grants
+// the new one. A password is therefore active only if the node that set it had seen all other
+// changes. If a password is changed on both sides of a network partition, neither change wins. The
+// user then has no valid password or tokens until the password is set again.
 type passwordState struct {
-	hash secret.Text // PHC string, or empty if the user has no password
+	hash secret.Text // Argon2id hash (see hash.encode), or empty if the user has no password
 	grantState
 }
 

@@ -27,7 +27,8 @@ type Requirement struct {
 	IsPrefix bool
 	// AnyPartition is true if a grant on any part of the bucket suffices.
 	AnyPartition bool
-	// AnyBucket is true if Bucket is empty because the buckets of the call are not yet known.
+	// AnyBucket is true if a grant on any bucket suffices, because it is not yet known which
+	// buckets the call will access. Bucket is then empty.
 	AnyBucket bool
 }
 
