@@ -95,6 +95,8 @@ var unsupportedFeatures = []struct{ namePart, feature string }{
 	{"Backup", "on-demand backups; use RestoreTableToPointInTime"},
 	{"Export", "exports to S3; use starling export"},
 	{"Import", "imports from S3; use starling import"},
+	{"RecoveryPeriodInDays", "the cluster's archive has one retention period"},
+	{"DescribeLimits", "there are no capacity quotas"},
 	{"SSE", "KMS encryption"},
 }
 

@@ -32,7 +32,7 @@ type pageParams struct {
 	ConsistentRead            bool
 	ExclusiveStartKey         attr.Item
 	FilterExpression          *string
-	ExpressionAttributeValues map[string]attr.Value
+	ExpressionAttributeValues attr.Substitutions
 	projectionParams
 	capacityParams
 }

@@ -65,7 +65,7 @@ type writeParams struct {
 	TableName                           string `check:"required"`
 	ConditionExpression                 *string
 	ExpressionAttributeNames            map[string]string
-	ExpressionAttributeValues           map[string]attr.Value
+	ExpressionAttributeValues           attr.Substitutions
 	ReturnValuesOnConditionCheckFailure string `check:"enum=ALL_OLD|NONE"`
 }
 
