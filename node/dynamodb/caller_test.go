@@ -60,7 +60,7 @@ func startCluster(t *testing.T, nodes int, certDir string) caller {
 	c.cluster = testcluster.New(t, testcluster.Options{
 		Nodes: nodes, NoWait: certDir != "",
 		Configure: func(_ int, cfg *config.Config) {
-			cfg.Certs, cfg.Partitions, cfg.RequestTimeout = certDir, 16, time.Minute
+			cfg.Certs, cfg.Partitions, cfg.RequestTimeout = certDir, 16, 20*time.Second
 		},
 		API: func(backend *node.APIBackend) http.Handler {
 			if backend.Config.Name != "n1" {

@@ -44,6 +44,7 @@ func Overlay(root, dir string) (string, error) {
 		indexEdits,
 		backupEdits,
 		commitEdits,
+		dynamoDBEdits,
 	) {
 		text, ok := sources[e.file]
 		if !ok {

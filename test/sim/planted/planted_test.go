@@ -92,6 +92,24 @@ func TestNothingPlanted(t *testing.T) {
 	}
 }
 
+// TestPlantedInDynamoDB verifies that each bug fails a test that passes without the bug.
+func TestPlantedInDynamoDB(t *testing.T) {
+	long.Test(t)
+	binary := buildTests(t, "node/dynamodb")
+	for _, b := range dynamoDBBugs {
+		if *onlyBug != "" && *onlyBug != b.Name {
+			continue
+		}
+		if failure := runTest(t, binary, b.Test, ""); failure != "" {
+			t.Errorf("%s fails with no bug enabled: %s", b.Test, failure)
+		} else if failure = runTest(t, binary, b.Test, b.Name); failure == "" {
+			t.Errorf("not caught: %s", b.Description)
+		} else {
+			t.Logf("%s: %s", b.Name, failure)
+		}
+	}
+}
+
 // TestEditsFit verifies that every anchor matches the source. It does not compile the result.
 func TestEditsFit(t *testing.T) {
 	if _, err := overlay(); err != nil {
@@ -117,20 +135,25 @@ var cachedBinary string // set by the first call to build
 // build compiles the simulation with all bugs planted and returns the path of the test binary.
 func build(t *testing.T) string {
 	t.Helper()
-	if cachedBinary != "" {
-		return cachedBinary
+	if cachedBinary == "" {
+		cachedBinary = buildTests(t, "test/sim")
 	}
+	return cachedBinary
+}
+
+// buildTests compiles the tests of a package with the overlay, and returns the path of the binary.
+func buildTests(t *testing.T, dir string) string {
+	t.Helper()
 	overlayPath, err := overlay()
 	if err != nil {
 		t.Fatal(err)
 	}
-	binary := filepath.Join(tempDir, "sim.test")
-	cmd := exec.Command("go", "test", "-c", "-vet=off", "-overlay", overlayPath, "-o", binary, module+"/test/sim")
+	binary := filepath.Join(tempDir, filepath.Base(dir)+".test")
+	cmd := exec.Command("go", "test", "-c", "-vet=off", "-overlay", overlayPath, "-o", binary, module+"/"+dir)
 	cmd.Env = append(os.Environ(), "CGO_ENABLED=0") // share the build cache with other tests
 	if out, err := cmd.CombinedOutput(); err != nil {
-		t.Fatalf("failed to build the patched simulation: %v\n%s", err, out)
+		t.Fatalf("failed to build %s with the overlay: %v\n%s", dir, err, out)
 	}
-	cachedBinary = binary
 	return binary
 }
 
@@ -202,7 +225,10 @@ func runTest(t *testing.T, binary, test, bug string) string {
 	ctx, cancel := context.WithTimeout(context.Background(), runTimeout+killDelay)
 	defer cancel()
 	cmd := exec.CommandContext(ctx, binary, "-test.run", "^"+test+"$", "-test.failfast",
-		"-test.timeout", runTimeout.String(), "-deletes", "200")
+		"-test.timeout", runTimeout.String())
+	if binary == cachedBinary { // only the simulation has this flag
+		cmd.Args = append(cmd.Args, "-deletes", "200")
+	}
 	cmd.Env = append(os.Environ(), "STARLING_PLANTED_BUG="+bug)
 	out, err := cmd.CombinedOutput()
 	match := failurePattern.FindStringSubmatch(string(out))

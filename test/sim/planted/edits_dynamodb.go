@@ -1,0 +1,36 @@
+package planted
+
+// dynamoDBBugs are detected by the tests of node/dynamodb, because the simulation has no HTTP clients.
+var dynamoDBBugs = []Bug{
+	{Name: "ddb-reevaluate", Test: "TestAPI/unknown_outcome", Description: "an update is applied again after a lost reply"},
+	{Name: "ddb-answer-early", Test: "TestAPI/failed_group", Description: "a condition fails on an item that is never stored"},
+	{Name: "ddb-shared-queue", Test: "TestPermissions", Description: "a write uses another user's permissions"},
+	{Name: "ddb-read-one", Test: "TestIsolatedNodeRejectsRequests", Description: "GetItem reads a single replica"},
+	{Name: "ddb-negative-keys", Test: "TestAPI/paging", Description: "negative keys sort by their absolute value"},
+	{Name: "ddb-limit-after-filter", Test: "TestAPI/paging", Description: "Limit counts only the matching items"},
+	{Name: "ddb-blind-expiry", Test: "TestAPI/ttl", Description: "TTL deletes an item that was renewed after the scan"},
+	{Name: "ddb-trust-body-hash", Test: "TestPermissions", Description: "a signature is accepted for another body"},
+}
+
+var dynamoDBEdits = []edit{
+	extend("node/dynamodb/write_queue.go", "if !errors.Is(err, client.ErrPrecondition)",
+		`&& !(planted.Is("ddb-reevaluate") && errors.Is(err, client.ErrOutcomeUnknown))`),
+	insertBefore("node/dynamodb/write_queue.go", "w.err = cmp.Or(err, w.err)",
+		`if w.err != nil && planted.Is("ddb-answer-early") { continue }`),
+	insertBefore("node/dynamodb/write_queue.go", "queued := &queuedWrite{",
+		`if planted.Is("ddb-shared-queue") { key.accessKeyID = "" }`),
+	replace("node/dynamodb/get.go", "stored, err := r.client.Get(ctx, read.table.Name, read.key)",
+		`level := client.Quorum
+		if planted.Is("ddb-read-one") { level = client.One }
+		stored, err := r.client.Get(ctx, read.table.Name, read.key, client.R(level))`),
+	insertBefore("node/dynamodb/attr/number.go", "key[i] = ^key[i]", `if planted.Is("ddb-negative-keys") { break }`),
+	insertBefore("node/dynamodb/page.go", "return !p.reachesLimit(",
+		`if planted.Is("ddb-limit-after-filter") { return p.out.Count != p.limit }`),
+	insertBefore("node/dynamodb/ttl.go", "_, err := a.client.Delete(",
+		`if planted.Is("ddb-blind-expiry") { a.client.Delete(ctx, tableName, chunk[i].Key) }`),
+	insertAfter("node/dynamodb/sigv4/sigv4.go", "type Signature struct {", "ClaimedHash string"),
+	insertAfter("node/dynamodb/sigv4/sigv4.go", "bodyHash := sha256.Sum256(body)",
+		`if planted.Is("ddb-trust-body-hash") { hex.Decode(bodyHash[:], []byte(s.ClaimedHash)) }`),
+	insertBefore("node/dynamodb/auth.go", "if err := signature.Verify(",
+		`signature.ClaimedHash = r.http.Header.Get("X-Amz-Content-Sha256")`),
+}
