@@ -91,7 +91,9 @@ func (c *Catalog) PurgeDropped(ctx context.Context, upTo causal.HLC) (int, error
 	numPurged := 0
 	_, err = c.meta.update(ctx, func(cur *Document) (*Document, error) {
 		next, err := cur.withoutDroppedBuckets(d.droppedUpTo(upTo), upTo)
-		numPurged = len(cur.wire.GetBuckets()) - len(next.wire.GetBuckets())
+		if err == nil {
+			numPurged = len(cur.wire.GetBuckets()) - len(next.wire.GetBuckets())
+		}
 		return next, err
 	})
 	if err != nil {
