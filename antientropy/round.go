@@ -59,10 +59,10 @@ type Round struct {
 type partitionState struct {
 	RoundParticipants
 	failure string // why the round failed for this partition, or empty
-	// minWatermark is the lowest low watermark that the owners have reported in this round. If the
+	// minOwnerLowWatermark is the lowest low watermark that the owners have reported in this round. If the
 	// round succeeds, it becomes the partition's tombstone GC threshold.
-	minWatermark causal.HLC
-	pendingPairs map[[2]ring.NodeID]bool // pairs of owners that have yet to sync
+	minOwnerLowWatermark causal.HLC
+	pendingPairs         map[[2]ring.NodeID]bool // pairs of owners that have yet to sync
 }
 
 // NewRound starts a round. Each partition must have at least one owner, and every owner must also
@@ -73,7 +73,7 @@ func NewRound(lowWatermark causal.HLC, parts []RoundParticipants) *Round {
 		processIDs: make(map[ring.NodeID]uint64),
 	}
 	for _, s := range parts {
-		p := &partitionState{RoundParticipants: s, minWatermark: causal.MaxHLC,
+		p := &partitionState{RoundParticipants: s, minOwnerLowWatermark: causal.MaxHLC,
 			pendingPairs: make(map[[2]ring.NodeID]bool)}
 		for i, a := range s.Owners {
 			for _, b := range s.Owners[i+1:] {
@@ -167,7 +167,7 @@ func (r *Round) OnTimestampClosed(id ring.NodeID, name string, reply *pb.AttestR
 		case hinted[i]:
 			p.failf("%s still holds undelivered hints for writes made before the anti-entropy watermark round", name)
 		case slices.Contains(p.Owners, id):
-			p.minWatermark = min(p.minWatermark, causal.HLC(reply.GetFloors()[i]))
+			p.minOwnerLowWatermark = min(p.minOwnerLowWatermark, causal.HLC(reply.GetFloors()[i]))
 		}
 	}
 }
@@ -276,7 +276,7 @@ func (r *Round) WatermarkUpdates() []WatermarkUpdate {
 			}
 			update := byNode[id]
 			update.Parts, update.GCThresholds = append(update.Parts, p.GroupPartition),
-				append(update.GCThresholds, p.minWatermark)
+				append(update.GCThresholds, p.minOwnerLowWatermark)
 		}
 	}
 	var out []WatermarkUpdate

@@ -216,7 +216,7 @@ func (r *Runner) runSession(
 	defer permit.Release()
 	sess := &session{
 		opts: &r.opts, slot: permit, peer: id, plan: r.opts.Planner.Plan(id), scope: scope,
-		startOffset: r.random(), scheduled: scheduled,
+		partitionStartOffset: r.random(), scheduled: scheduled,
 		CompareResponse: new(pb.CompareResponse),
 	}
 	start := r.opts.Now()

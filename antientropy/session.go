@@ -69,10 +69,10 @@ type session struct {
 	peer  ring.NodeID
 	plan  SyncPlan
 	scope Scope
-	// startOffset is a random number that selects which differing partition is repaired first. If
+	// partitionStartOffset is a random number that selects which differing partition is repaired first. If
 	// several nodes repair the same replica, they therefore start at different partitions.
-	startOffset uint64
-	partition   int // the partition being compared
+	partitionStartOffset uint64
+	partition            int // the partition being compared
 	// scheduled is true if the Runner's schedule started the session, rather than a caller.
 	scheduled bool
 	// chargedBytes is the value of CompareResponse.Bytes at the last call to the yield method.
@@ -133,7 +133,7 @@ func (sess *session) syncPartitions(ctx context.Context, shared SharedGroup, par
 		delete(requested, p)
 	}
 	for i := range differ {
-		p := differ[(uint64(i)+sess.startOffset)%uint64(len(differ))]
+		p := differ[(uint64(i)+sess.partitionStartOffset)%uint64(len(differ))]
 		sess.PartitionsDiffered++
 		sess.partition = p
 		if err := sess.syncPartition(ctx, shared); err != nil {

@@ -32,8 +32,8 @@ func TestSessionTokens(t *testing.T) {
 		defer func() { _ = c.Close() }()
 		buckets, err := c.ListBuckets(ctx)
 		expect("list buckets", err, nil)
-		emptyCopy := func(name string) sessiontoken.Copy {
-			return sessiontoken.Copy{Item: causal.ItemKey{Bucket: buckets[0].ID, Partition: []byte(name)}}
+		emptyCopy := func(name string) sessiontoken.ObservedState {
+			return sessiontoken.ObservedState{Item: causal.ItemKey{Bucket: buckets[0].ID, Partition: []byte(name)}}
 		}
 		putWith := func(token string) error {
 			s, err := c.ResumeSession(token)

@@ -79,10 +79,10 @@ type scanStream struct {
 	// ScanOptions.Prefix. Older nodes ignore the prefix and count such items toward the limit. The
 	// client therefore stops sending ScanOptions.Limit and enforces that limit itself.
 	prefixIgnored bool
-	// rereadItems is used only if prefixIgnored is true. A page can then hold more matching items
-	// than ScanOptions.Limit allows. The client requests that page again with rereadItems as the
+	// rereadLimit is used only if prefixIgnored is true. A page can then hold more matching items
+	// than ScanOptions.Limit allows. The client requests that page again with rereadLimit as the
 	// limit, so that the page ends at the last wanted item. Zero means no limit.
-	rereadItems int
+	rereadLimit int
 	// limited is true if the stream was opened with a limit.
 	limited bool
 }
@@ -103,7 +103,7 @@ func (r *scanStream) next(ctx context.Context) (Page, error) {
 	}
 	if reply == nil && r.prefixIgnored && r.limited {
 		r.close()
-		r.rereadItems = 0
+		r.rereadLimit = 0
 		return r.next(ctx)
 	}
 	if reply == nil {
@@ -118,7 +118,7 @@ func (r *scanStream) next(ctx context.Context) (Page, error) {
 		// The page has more items than the limit allows. If the client dropped the surplus, a scan
 		// resumed from the page's token would skip those items. Request a shorter page instead.
 		r.close()
-		r.rereadItems = countThroughMatch(reply.GetItems(), r.options.Prefix, limit)
+		r.rereadLimit = countThroughMatch(reply.GetItems(), r.options.Prefix, limit)
 		return r.next(ctx)
 	}
 	page := Page{Items: items, Resume: reply.GetResumeToken(), Progress: reply.GetProgress()}
@@ -165,7 +165,7 @@ func (r *scanStream) receive(scanCtx, tryCtx context.Context, e *endpoint) (*pb.
 		ctx, r.cancel = context.WithCancel(scanCtx)
 		limit := max(r.options.Limit, 0)
 		if r.prefixIgnored {
-			limit = r.rereadItems
+			limit = r.rereadLimit
 		}
 		r.limited = limit > 0
 		stream, err := e.kv.Scan(ctx, &pb.ScanRequest{

@@ -93,9 +93,9 @@ func (c *Coordinator) PutBatch(ctx context.Context, req PutBatchRequest) []PutBa
 
 // placedWrite is a write that qualifies for batching, together with its position on the ring.
 type placedWrite struct {
-	token     ring.Token
-	index     int // in PutBatchRequest.Writes
-	placement int // index in batchPlacer.placements
+	token          ring.Token
+	index          int // in PutBatchRequest.Writes
+	placementIndex int // index in batchPlacer.placements
 }
 
 // placeWrites returns the writes that qualify for batching, sorted by ring token and then by key.
@@ -111,7 +111,7 @@ func (p *batchPlacer) placeWrites(writes []BatchWrite) []placedWrite {
 		token := ring.TokenOf(p.scope.Bucket, writes[i].Item.Partition)
 		at := p.place(token)
 		if len(writes[i].Write.Value) <= maxValueBytes && p.isCommonCase(p.placements[at]) {
-			placed = append(placed, placedWrite{token: token, index: i, placement: at})
+			placed = append(placed, placedWrite{token: token, index: i, placementIndex: at})
 		}
 	}
 	slices.SortFunc(placed, func(a, b placedWrite) int {
@@ -172,10 +172,10 @@ func (k *putChunk) fill(pending []placedWrite) []placedWrite {
 	k.items = make([]chunkItem, 0, min(len(pending), maxChunkItems))
 	for size := 0; len(pending) > 0 && len(k.items) < maxChunkItems && size < maxChunkBytes; pending = pending[1:] {
 		w := pending[0]
-		if k.tallies[w.placement] == nil {
-			k.tallies[w.placement] = k.newTally(k.placer.placements[w.placement])
+		if k.tallies[w.placementIndex] == nil {
+			k.tallies[w.placementIndex] = k.newTally(k.placer.placements[w.placementIndex])
 		}
-		if k.tallies[w.placement] != nil {
+		if k.tallies[w.placementIndex] != nil {
 			write := &k.req.Writes[w.index]
 			size += len(write.Item.Partition) + len(write.Item.Sort) + len(write.Write.Value)
 			k.items = append(k.items, chunkItem{placedWrite: w})
@@ -231,7 +231,7 @@ func (k *putChunk) groupByOwner() {
 		if !k.states[i].Written {
 			continue
 		}
-		pl := k.placer.placements[k.items[i].placement]
+		pl := k.placer.placements[k.items[i].placementIndex]
 		for _, owner := range pl.nodes[:pl.numOwners] {
 			at := slices.IndexFunc(k.messages, func(m *chunkMessage) bool { return m.to == owner })
 			if at < 0 {
@@ -293,11 +293,11 @@ func (k *putChunk) record(a chunkAnswer) {
 func (k *putChunk) isWaiting(skipSloppy bool) bool {
 	for i := range k.items {
 		item := &k.items[i]
-		pl := k.placer.placements[item.placement]
+		pl := k.placer.placements[item.placementIndex]
 		if !k.states[i].Written || item.failed || skipSloppy && !k.req.Strict && len(pl.nodes) > pl.numOwners {
 			continue
 		}
-		if k.tallies[item.placement].Verdict() == quorum.PutPending {
+		if k.tallies[item.placementIndex].Verdict() == quorum.PutPending {
 			return true
 		}
 	}
@@ -344,11 +344,11 @@ func (k *putChunk) report(results []PutBatchResult) {
 	}
 	for i := range k.items {
 		item, state := &k.items[i], &k.states[i]
-		if !state.Written || item.failed || counts[item.placement] == nil {
+		if !state.Written || item.failed || counts[item.placementIndex] == nil {
 			continue
 		}
 		r := &results[item.index]
-		r.Status, r.Version, r.State, r.Count = Succeeded, state.Version, state.State, *counts[item.placement]
+		r.Status, r.Version, r.State, r.Count = Succeeded, state.Version, state.State, *counts[item.placementIndex]
 		if !item.mayHaveSiblings {
 			r.OnlyVersionAcks = item.onlyVersionAcks
 		}

@@ -14,8 +14,8 @@ import (
 // rebalance, the current and the next ring layout each have a separate datacenterQuorum.
 type datacenterQuorum struct {
 	quorum.OwnerSet
-	name   string // name of the datacenter
-	layout int    // 0 for the current layout, 1 for the next
+	name        string // name of the datacenter
+	layoutIndex int    // 0 for the current layout, 1 for the next
 }
 
 // initDatacenterQuorums sets up the quorums of a per-datacenter consistency level, and does nothing
@@ -114,7 +114,7 @@ func (pl *placement) reportedCount(worst quorum.Count, countOn func(set int) quo
 	}
 	var sums [2]quorum.Count
 	for set, c := range pl.dcQuorums {
-		count, sum := countOn(set), &sums[c.layout]
+		count, sum := countOn(set), &sums[c.layoutIndex]
 		sum.Required += count.Required
 		sum.Received += count.Received
 		sum.Live += count.Live

@@ -22,11 +22,11 @@ import (
 // observed. Nothing was written.
 var ErrSessionBehind = errors.New("no reachable replica is known to have the session's earlier reads and writes")
 
-// searchBackoff is the delay between polls of the replicas while Coordinator.search looks for
+// searchBackoff is the delay between polls of the replicas while searchForSessionVersions looks for
 // versions that a session has already observed.
 var searchBackoff = backoff.Policy{Min: 10 * time.Millisecond, Max: 250 * time.Millisecond}
 
-// maxSearchReads limits the concurrent reads of one call to Coordinator.search.
+// maxSearchReads limits the concurrent reads of one call to searchForSessionVersions.
 const maxSearchReads = 32
 
 // GetWithToken is like Get, but its result reflects all versions that the session has observed. On
@@ -76,11 +76,11 @@ func numAboveWatermark(s causal.State) (n int) {
 // states. The counts and the trace in the result describe only the first read.
 func (c *Coordinator) readForToken(
 	ctx context.Context, req GetRequest, token *sessiontoken.Token,
-) (GetResult, sessiontoken.Copy, error) {
+) (GetResult, sessiontoken.ObservedState, error) {
 	result, err := c.Get(ctx, req)
-	found := sessiontoken.Copy{
+	found := sessiontoken.ObservedState{
 		Item: req.Item, Policy: req.Policy, State: result.State,
-		FromMajority: result.majority, OnMajority: result.majority,
+		FromMajority: result.isMajorityRead, OnMajority: result.isMajorityRead,
 	}
 	if err != nil || token.Accepts(found) {
 		return result, found, err
@@ -119,7 +119,7 @@ func includesMajority(level, n int) bool {
 // catchUp merges the states of other replicas into found, until found reflects every version of the
 // item that the session has observed (see Token.Accepts).
 func (c *Coordinator) catchUp(
-	ctx context.Context, req GetRequest, token *sessiontoken.Token, found *sessiontoken.Copy,
+	ctx context.Context, req GetRequest, token *sessiontoken.Token, found *sessiontoken.ObservedState,
 ) error {
 	if !token.CoversHorizon(*found) {
 		req.R, req.Strict, req.Explain = ring.Majority, true, false
@@ -136,7 +136,7 @@ func (c *Coordinator) catchUp(
 		return nil
 	}
 	found.OnMajority = false
-	return c.search(ctx, req, token, found)
+	return c.searchForSessionVersions(ctx, req, token, found)
 }
 
 // searchAnswer is a replica's answer to a read that was planned at the given epoch.
@@ -147,11 +147,11 @@ type searchAnswer struct {
 	err   error
 }
 
-// search polls all owners and fallbacks and merges their states into found, until ctx ends or found
+// searchForSessionVersions polls all owners and fallbacks and merges their states into found, until ctx ends or found
 // reflects every version of the item that the session has observed. It has at most one read in
 // flight per node.
-func (c *Coordinator) search(
-	ctx context.Context, req GetRequest, token *sessiontoken.Token, found *sessiontoken.Copy,
+func (c *Coordinator) searchForSessionVersions(
+	ctx context.Context, req GetRequest, token *sessiontoken.Token, found *sessiontoken.ObservedState,
 ) error {
 	answers, inFlight := make(chan searchAnswer, maxSearchReads), map[ring.NodeID]bool{}
 	delays, timer := searchBackoff.Start(), time.NewTimer(0)
@@ -255,7 +255,7 @@ func (c *Coordinator) startPutWithToken(ctx context.Context, req PutRequest, don
 		return
 	}
 	c.StartPut(ctx, req, func(result PutResult, err error) {
-		written := sessiontoken.Copy{
+		written := sessiontoken.ObservedState{
 			Item: req.Item, Policy: req.Policy, State: result.State, OnMajority: c.wroteMajority(req, pl, result),
 		}
 		switch {
@@ -299,7 +299,7 @@ func (c *Coordinator) wroteMajority(req PutRequest, pl *placement, result PutRes
 func (c *Coordinator) fetchDependencies(
 	ctx context.Context, req PutRequest, pl *placement, token *sessiontoken.Token,
 ) (*causal.State, error) {
-	found := sessiontoken.Copy{Item: req.Item, Policy: req.Policy}
+	found := sessiontoken.ObservedState{Item: req.Item, Policy: req.Policy}
 	// Under last-write-wins, nothing needs fetching. The new version has a later timestamp than
 	// every version that the session has observed, so it replaces them anyway.
 	if req.Policy == causal.LastWriteWins || token.Accepts(found) {

@@ -25,18 +25,18 @@ type indexTally struct {
 // indexOwnerSet is the progress of one owner set toward its quorum.
 type indexOwnerSet struct {
 	quorum.Count
-	partition  uint32
-	datacenter string
-	size       int  // number of owners in the set
-	pending    int  // owners that have not answered yet
-	complete   bool // an owner that has all its data has answered
+	partition         uint32
+	datacenter        string
+	numOwners         int  // number of owners in the set
+	pending           int  // owners that have not answered yet
+	hasCompleteAnswer bool // an owner that has all its data has answered
 }
 
 // isSatisfied reports whether the set has its quorum. An owner that is still receiving its data may
 // lack entries. If only such owners have answered, they must be a majority, unless no other owner
 // can answer. Get uses the same rule to confirm that an item is absent.
 func (s *indexOwnerSet) isSatisfied() bool {
-	return s.Received >= s.Required && (s.complete || s.Received > s.size/2 || s.pending == 0)
+	return s.Received >= s.Required && (s.hasCompleteAnswer || s.Received > s.numOwners/2 || s.pending == 0)
 }
 
 func (s *indexOwnerSet) hasFailed() bool { return s.Received+s.pending < s.Required }
@@ -85,7 +85,7 @@ func (t *indexTally) addSet(pl *placement, set quorum.OwnerSet, datacenter strin
 		}
 	}
 	t.sets = append(t.sets, indexOwnerSet{
-		Count: quorum.Count{Required: set.QuorumSize}, partition: uint32(pl.partition), datacenter: datacenter, size: set.N,
+		Count: quorum.Count{Required: set.QuorumSize}, partition: uint32(pl.partition), datacenter: datacenter, numOwners: set.N,
 	})
 }
 
@@ -103,7 +103,7 @@ func (t *indexTally) record(a indexAnswer) {
 		s.pending--
 		if _, excluded := slices.BinarySearch(a.reply.Excluded, s.partition); a.err == nil && !excluded {
 			_, incomplete := slices.BinarySearch(a.reply.Incomplete, s.partition)
-			s.Received, s.complete = s.Received+1, s.complete || !incomplete
+			s.Received, s.hasCompleteAnswer = s.Received+1, s.hasCompleteAnswer || !incomplete
 		}
 	}
 }

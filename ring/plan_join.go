@@ -12,10 +12,10 @@ const (
 	maxJoinWork = 1 << 22
 
 	// These terms outweigh all others in the score of a candidate insertion (see
-	// displacementChain). holeBonus favors an insertion that fills an empty position in an owner
+	// displacementChain). emptyCellBonus favors an insertion that fills an empty position in an owner
 	// list. extraNewNodePenalty applies for each new node that is already in the list, so that a
 	// partition keeps a quorum of owners that have its data, where possible.
-	holeBonus, extraNewNodePenalty int64 = 1 << 54, -1 << 45
+	emptyCellBonus, extraNewNodePenalty int64 = 1 << 54, -1 << 45
 )
 
 // newNodeInserter inserts joining nodes into the owner lists (rows) of the previous layout. It
@@ -226,7 +226,7 @@ func (j *newNodeInserter) extendChain(m, displaced int, score int64) (fits bool)
 // replication factor m+1. ok reports whether the node may lose one.
 func (j *newNodeInserter) displacementScore(m, node int) (gain int64, ok bool) {
 	if node == emptyCell {
-		return holeBonus, true
+		return emptyCellBonus, true
 	}
 	idx := m*len(j.members) + node
 	// A node's surplus s is the number of partitions that it owns above minSlots. The gain is the

@@ -3,14 +3,14 @@ package ring
 // reorderRows moves nodes within their owner lists (rows), to bring the nodes closer to their
 // quotas for position m. Such a move is cheap, because the node already owns the partition at the
 // higher replication factors. Only owners that are above their quota move or leave. reorderRows
-// tries three kinds of move, best first: trySwapInRow, tryMoveOwnerBack and tryMoveOwnerForward.
+// tries three kinds of move, best first: trySwapInRow, tryDemoteOwner and tryPromoteOwner.
 func (pl *planner) reorderRows(m int) {
 	if !pl.hasPrevious {
 		return
 	}
 	pending := pl.nodesBelowQuota(m)
-	demote := func(p, m, x int) bool { return pl.tryMoveOwnerBack(p, m, x, pending) }
-	for _, move := range []func(p, m, x int) bool{pl.trySwapInRow, demote, pl.tryMoveOwnerForward} {
+	demote := func(p, m, x int) bool { return pl.tryDemoteOwner(p, m, x, pending) }
+	for _, move := range []func(p, m, x int) bool{pl.trySwapInRow, demote, pl.tryPromoteOwner} {
 		for p := range pl.partitions {
 			for x := m + 1; x < pl.replicas && pl.isReassignable(p, m); x++ {
 				if move(p, m, x) {
@@ -41,10 +41,10 @@ func (pl *planner) trySwapInRow(p, m, x int) bool {
 	return pl.trySetCellPair(p, m, later, x, first)
 }
 
-// tryMoveOwnerBack moves the node at position m of partition p's owner list to the later position
+// tryDemoteOwner moves the node at position m of partition p's owner list to the later position
 // x. The node that was at x leaves the list, and a node from pending takes position m. It reports
 // whether it made the move.
-func (pl *planner) tryMoveOwnerBack(p, m, x int, pending []int) bool {
+func (pl *planner) tryDemoteOwner(p, m, x int, pending []int) bool {
 	first, later := pl.row(p)[m], pl.row(p)[x]
 	if !pl.belowQuota(x, first) || !pl.aboveQuota(x, later) {
 		return false
@@ -57,9 +57,9 @@ func (pl *planner) tryMoveOwnerBack(p, m, x int, pending []int) bool {
 	return false
 }
 
-// tryMoveOwnerForward moves the node at position x of partition p's owner list to the earlier
+// tryPromoteOwner moves the node at position x of partition p's owner list to the earlier
 // position m, and leaves x empty. It reports whether it made the move.
-func (pl *planner) tryMoveOwnerForward(p, m, x int) bool {
+func (pl *planner) tryPromoteOwner(p, m, x int) bool {
 	later := pl.row(p)[x]
 	return pl.belowQuota(m, later) && pl.aboveQuota(x, later) && pl.trySetCellPair(p, m, later, x, emptyCell)
 }

@@ -60,13 +60,13 @@ func (is *IndexStore) update(ctx context.Context, ix *localIndex, keys []Key, fi
 	}, latches...)
 }
 
-// storedEntries reads an item and returns the index entries that the item should have, and the size
+// expectedEntries reads an item and returns the index entries that the item should have, and the size
 // of its state. It bypasses the item cache, so that a scan does not evict hot items. The caller
 // must hold the item's latch.
-func (is *IndexStore) storedEntries(ix *localIndex, k Key) (entries entryKeys, size int, err error) {
+func (is *IndexStore) expectedEntries(ix *localIndex, k Key) (entries entryKeys, size int, err error) {
 	dbKey := AppendKey(nil, k)
 	r, err := is.items.readQuarantinedRecord(dbKey)
-	return ix.entriesOf(dbKey, r.state), r.state.Size(), err
+	return ix.entryKeysFor(dbKey, r.state), r.state.Size(), err
 }
 
 // BuildStep indexes the next few items and saves the build's position in the same batch. It returns
@@ -94,7 +94,7 @@ func (is *IndexStore) BuildStep(ctx context.Context, id IndexID) (items int, pro
 	err = is.update(ctx, ix, chunk.keys, func(b *batch) error {
 		var changes entryChanges
 		for _, k := range chunk.keys {
-			entries, _, err := is.storedEntries(ix, k)
+			entries, _, err := is.expectedEntries(ix, k)
 			if err != nil {
 				return err
 			}

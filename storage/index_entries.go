@@ -31,11 +31,11 @@ func (keys entryKeys) has(key []byte) bool {
 	return found
 }
 
-// entriesOf returns the index entries for the item with the key dbKey and the state s. Each value,
+// entryKeysFor returns the index entries for the item with the key dbKey and the state s. Each value,
 // even an expired one, has an entry for its term (its encoded indexed fields). If a transaction has
 // locked the item, the value that it plans to write has an entry too. That value becomes current
 // when the transaction commits, which happens before this record is updated.
-func (ix *localIndex) entriesOf(dbKey []byte, s causal.State) (keys entryKeys) {
+func (ix *localIndex) entryKeysFor(dbKey []byte, s causal.State) (keys entryKeys) {
 	add := func(value []byte) {
 		var buf [128]byte
 		if term, ok := ix.definition.AppendTerm(buf[:0], value); ok {
@@ -63,7 +63,7 @@ func (is *IndexStore) changesFor(it *itemUpdate) (*entryChanges, error) {
 		return nil, nil
 	}
 	old := it.old
-	if old.isSummary || it.inferred { // the old values have not been loaded yet
+	if old.isSummary || it.oldRecordInferred { // the old values have not been loaded yet
 		var err error
 		if old, _, _, err = is.items.loadRecord(stripeIndex(it.key.Token), it.dbKey, is.engine.read); err != nil {
 			return nil, err
@@ -71,7 +71,7 @@ func (is *IndexStore) changesFor(it *itemUpdate) (*entryChanges, error) {
 	}
 	c := new(entryChanges)
 	for _, ix := range indexes {
-		before, after := ix.entriesOf(it.dbKey, old.state), ix.entriesOf(it.dbKey, it.new.state)
+		before, after := ix.entryKeysFor(it.dbKey, old.state), ix.entryKeysFor(it.dbKey, it.new.state)
 		c.deleted, c.added = appendDifference(c.deleted, before, after), appendDifference(c.added, after, before)
 	}
 	return c, nil

@@ -111,7 +111,7 @@ func (is *IndexStore) addMissingEntries(
 }
 
 func (is *IndexStore) stageMissingEntries(b *batch, ix *localIndex, k Key) error {
-	entries, _, err := is.storedEntries(ix, k)
+	entries, _, err := is.expectedEntries(ix, k)
 	if err != nil {
 		return ignoreCorruptRecord(err)
 	}
@@ -159,7 +159,7 @@ func (is *IndexStore) deleteIfStale(ctx context.Context, ix *localIndex, entry [
 	err = is.repair(ctx, ix, []Key{k}, func(b *batch) (err error) {
 		var want entryKeys
 		if keyErr == nil {
-			want, size, err = is.storedEntries(ix, k)
+			want, size, err = is.expectedEntries(ix, k)
 		}
 		key := slices.Concat(ix.prefix, entry)
 		if err != nil || want.has(key) {

@@ -26,7 +26,7 @@ func TestIndexScrubResumesAfterRestart(t *testing.T) {
 		k := key(fmt.Sprint(i), "")
 		s.overwrite(t, k, "1")
 		for _, ix := range indexes {
-			must(t, s.engine.db.Delete(ix.entriesOf(AppendKey(nil, k), s.get(t, k))[0], nil))
+			must(t, s.engine.db.Delete(ix.entryKeysFor(AppendKey(nil, k), s.get(t, k))[0], nil))
 		}
 	}
 	// The first pass adds all entries, and the second verifies them. No process lasts for two full steps.
@@ -58,8 +58,8 @@ func TestIndexScrubCountsOnlyAppliedRepairs(t *testing.T) {
 	s := openOnDisk(t, fs)
 	ix := addScrubbedIndex(t, s, IndexID{7, 1})
 	s.overwrite(t, k, "1")
-	must(t, s.engine.db.Delete(ix.entriesOf(AppendKey(nil, k), s.get(t, k))[0], nil))
-	s.raw(t, ix.entriesOf(AppendKey(nil, k), s.foreign(t, "2"))[0], []byte("stale"))
+	must(t, s.engine.db.Delete(ix.entryKeysFor(AppendKey(nil, k), s.get(t, k))[0], nil))
+	s.raw(t, ix.entryKeysFor(AppendKey(nil, k), s.foreign(t, "2"))[0], []byte("stale"))
 	setFree(fs, testReserve-1)
 	s.engine.space.tick()
 	wantFull(t, s.Indexes().Scrub(t.Context(), noThrottle))

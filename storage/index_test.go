@@ -50,8 +50,8 @@ func TestIndexEqualsRecordsAfterCrashAndScrub(t *testing.T) {
 	afterCrash(t, fs, check)
 	check(t, s)
 	ix, k := s.Indexes().find(id), key("0", "")
-	must(t, s.engine.db.Delete(ix.entriesOf(AppendKey(nil, k), s.get(t, k))[0], nil))
-	s.raw(t, ix.entriesOf(AppendKey(nil, k), s.foreign(t, "[-1]"))[0], []byte("stale"))
+	must(t, s.engine.db.Delete(ix.entryKeysFor(AppendKey(nil, k), s.get(t, k))[0], nil))
+	s.raw(t, ix.entryKeysFor(AppendKey(nil, k), s.foreign(t, "[-1]"))[0], []byte("stale"))
 	must(t, s.Indexes().Scrub(t.Context(), noThrottle))
 	check(t, s)
 }

@@ -20,13 +20,13 @@ type itemTable struct {
 // itemUpdate is a record under modification: old is the stored record and new is its replacement.
 // The latch of the item's stripe must be held throughout.
 type itemUpdate struct {
-	key       Key
-	dbKey     []byte
-	old       record
-	oldDigest causal.Digest
-	exists    bool
-	dirty     bool // changed by the current batch
-	inferred  bool // old was reconstructed instead of read; see inferFromPredecessor
+	key               Key
+	dbKey             []byte
+	old               record
+	oldDigest         causal.Digest
+	exists            bool
+	dirty             bool // changed by the current batch
+	oldRecordInferred bool // old was reconstructed instead of read; see inferFromPredecessor
 	// skipCache keeps the new record out of the item cache.
 	skipCache        bool
 	segmentLogLocked bool   // the caller holds segments.mu
@@ -153,7 +153,7 @@ func (t *itemTable) stage(b *batch, it *itemUpdate, quotaTargets []NodeID, remov
 		b.addLeafDelta(leafIDForItem(it.dbKey), delta)
 	}
 	// A later change in the same batch starts from the staged record.
-	it.old, it.oldDigest, it.exists, it.inferred = it.new, ch.digest, !remove, false
+	it.old, it.oldDigest, it.exists, it.oldRecordInferred = it.new, ch.digest, !remove, false
 	return nil
 }
 

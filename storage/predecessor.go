@@ -52,6 +52,6 @@ func (s *Store) inferFromPredecessor(m *MergeRequest) *itemUpdate {
 		return nil
 	}
 	return &itemUpdate{
-		key: m.Key, dbKey: AppendKey(nil, m.Key), oldDigest: causal.Digest(digest), exists: true, inferred: true,
+		key: m.Key, dbKey: AppendKey(nil, m.Key), oldDigest: causal.Digest(digest), exists: true, oldRecordInferred: true,
 	}
 }

@@ -52,7 +52,7 @@ func (sl *SegmentLog) ResolveProposal(k Key, b causal.Ballot, chosen bool) {
 }
 
 func (l *Segment) shardFor(key []byte) *segmentShard {
-	return &l.shards[maphash.Bytes(l.log.seed, key)%segmentShards]
+	return &l.shards[maphash.Bytes(l.segmentLog.seed, key)%segmentShards]
 }
 
 // emitWithCommitRecord is like emitItem, but adds a commit record (see IsCommitRecord) after the
@@ -82,7 +82,7 @@ func (l *Segment) emitWithCommitRecord(entries []*segmentEntry, emit func(uint64
 			continue
 		}
 		if stateBallot(r.state) == chosen && i < len(entries)-1 {
-			if err := l.log.emitRecord(n.key, n.record, commit); err != nil {
+			if err := l.segmentLog.emitRecord(n.key, n.record, commit); err != nil {
 				return err
 			}
 		}

@@ -79,9 +79,9 @@ func newSegmentLog(e *engine) *SegmentLog {
 type Segment struct {
 	From, End causal.HLC
 
-	log      *SegmentLog
-	snapshot *pebble.Snapshot // the database at End
-	shards   [segmentShards]segmentShard
+	segmentLog *SegmentLog
+	snapshot   *pebble.Snapshot // the database at End
+	shards     [segmentShards]segmentShard
 	// needsScan is set if the segment's entries do not list all of its changes. Changes must then
 	// be found by scanning item timestamps, and cannot be attributed to a process.
 	needsScan atomic.Bool
@@ -137,7 +137,7 @@ func (sl *SegmentLog) Start(ctx context.Context, from causal.HLC) error {
 	sl.mu.Lock()
 	defer sl.mu.Unlock()
 	if sl.openSegment == nil {
-		sl.openSegment = &Segment{From: from, log: sl}
+		sl.openSegment = &Segment{From: from, segmentLog: sl}
 		sl.openSegment.needsScan.Store(true)
 		// An earlier process may have stored timestamps that are ahead of the clock. A snapshot
 		// must contain nothing newer than its boundary, so the first boundary must come after those
@@ -271,7 +271,7 @@ func (sl *SegmentLog) rotate(h causal.HLC) {
 	}
 	sl.openSegment.End, sl.openSegment.snapshot = end, sl.engine.db.NewSnapshot()
 	sl.finished = append(sl.finished, sl.openSegment)
-	next := &Segment{From: end, log: sl}
+	next := &Segment{From: end, segmentLog: sl}
 	for i := range next.shards { // expect about as many entries as in the previous segment
 		next.shards[i].entries = make([]segmentEntry, 0, len(sl.openSegment.shards[i].entries)*5/4)
 	}
@@ -376,7 +376,7 @@ func (l *Segment) HasNoChangesBy(match func(process uint64) bool) bool {
 
 // Close releases the segment's snapshot and entries. It is idempotent.
 func (l *Segment) Close() error {
-	c := l.log
+	c := l.segmentLog
 	c.mu.Lock()
 	at := slices.Index(c.finished, l)
 	if at >= 0 {
@@ -395,7 +395,7 @@ func (l *Segment) close() error {
 	l.closed = true
 	l.releaseRecords()
 	for i := range l.shards {
-		l.log.numEntries.Add(-int64(len(l.shards[i].entries)))
+		l.segmentLog.numEntries.Add(-int64(len(l.shards[i].entries)))
 		l.shards[i].entries, l.shards[i].chosenBallots = nil, nil
 	}
 	if l.snapshot == nil { // the segment was still open
@@ -414,7 +414,7 @@ func (l *Segment) releaseRecords() {
 			n.record = nil
 		}
 	}
-	l.log.retainedBytes.Add(-int64(bytes))
+	l.segmentLog.retainedBytes.Add(-int64(bytes))
 }
 
 // errSegmentClosed is returned by reads of a closed segment.
@@ -439,16 +439,16 @@ func (l *Segment) ForEachItem(
 func (l *Segment) forEachItem(
 	ctx context.Context, match func(process uint64) bool, emit func(bucket uint64, key, state []byte) error,
 ) error {
-	if err := l.log.engine.enter(); err != nil {
+	if err := l.segmentLog.engine.enter(); err != nil {
 		return err
 	}
-	defer l.log.engine.ops.exit()
+	defer l.segmentLog.engine.ops.exit()
 	l.readMu.RLock()
 	defer l.readMu.RUnlock()
 	if l.closed {
 		return errSegmentClosed
 	}
-	if err := l.log.engine.syncAll(ctx); err != nil {
+	if err := l.segmentLog.engine.syncAll(ctx); err != nil {
 		return err
 	}
 	entries := l.sortedEntries()
@@ -477,17 +477,17 @@ func (l *Segment) forEachItem(
 func (l *Segment) emitItem(entries []*segmentEntry, emit func(uint64, []byte, []byte) error) error {
 	key := entries[0].key
 	if last := entries[len(entries)-1]; last.record != nil {
-		return errors.Join(l.log.emitRecord(key, last.record, emit), emitExtraStates(entries, emit))
+		return errors.Join(l.segmentLog.emitRecord(key, last.record, emit), emitExtraStates(entries, emit))
 	}
 	value, closer, err := l.snapshot.Get(key)
 	switch {
 	case errors.Is(err, pebble.ErrNotFound):
 	case err != nil:
-		return l.log.engine.readError(key, err)
+		return l.segmentLog.engine.readError(key, err)
 	case len(value) == 0: // Pebble returns an empty value if it cannot read the blob file
-		return l.log.engine.readError(key, cmp.Or(closer.Close(), errEmptyValue))
+		return l.segmentLog.engine.readError(key, cmp.Or(closer.Close(), errEmptyValue))
 	default:
-		if err := errors.Join(l.log.emitRecord(key, value, emit), closer.Close()); err != nil {
+		if err := errors.Join(l.segmentLog.emitRecord(key, value, emit), closer.Close()); err != nil {
 			return err
 		}
 	}
@@ -540,13 +540,13 @@ func (l *Segment) emitByScan(
 		}
 		entries = entries[n:]
 		lower, upper := LeafRange{Bucket: k.bucket, First: int(k.leaf), Last: int(k.leaf)}.bounds(itemPrefix)
-		err := l.log.engine.forEachRecordIn(ctx, l.snapshot, lower, upper, false,
+		err := l.segmentLog.engine.forEachRecordIn(ctx, l.snapshot, lower, upper, false,
 			func(key, value []byte) (bool, error) {
 				r, err := decodeRecord(key, value)
 				if err == nil && maxStoreTime(r.state) <= l.From {
 					return true, nil
 				}
-				return true, l.log.emitRecord(key, value, emit)
+				return true, l.segmentLog.emitRecord(key, value, emit)
 			})
 		if err != nil {
 			return err
@@ -571,8 +571,8 @@ func maxStoreTime(s causal.State) causal.HLC {
 // number. A leaf without a timestamp is assumed to have been written at maxUntimedLeafTime. A
 // corrupt leaf is always included.
 func (l *Segment) changedLeaves(ctx context.Context) (out []leafID, err error) {
-	untimed := causal.HLC(l.log.maxUntimedLeafTime.Load())
-	err = l.log.engine.forEachRecordIn(ctx, l.snapshot, []byte{leafPrefix}, []byte{leafPrefix + 1}, false,
+	untimed := causal.HLC(l.segmentLog.maxUntimedLeafTime.Load())
+	err = l.segmentLog.engine.forEachRecordIn(ctx, l.snapshot, []byte{leafPrefix}, []byte{leafPrefix + 1}, false,
 		func(key, value []byte) (bool, error) {
 			k, _, written, err := decodeLeaf(key, value)
 			if len(key) == leafKeySize && (err != nil || cmp.Or(written, untimed) > l.From) {

@@ -142,7 +142,7 @@ func (e *engine) stageSummaries(b *batch) (err error) {
 // next keeps an old version. They are also needed if next is empty, because continuous backup
 // records the last state of a removed item.
 func (it *itemUpdate) needsOldValues(next causal.State) bool {
-	return (it.old.isSummary || it.inferred) && (len(next.Versions) == 0 ||
+	return (it.old.isSummary || it.oldRecordInferred) && (len(next.Versions) == 0 ||
 		slices.ContainsFunc(next.Versions, func(v causal.Version) bool { return it.old.state.Has(v.Dot) }))
 }
 
@@ -153,7 +153,7 @@ var errValuesNotLoaded = errors.New("storage: internal error: the item's stored 
 func (t *itemTable) loadOldValues(it *itemUpdate) error {
 	r, digest, exists, err := t.loadRecord(stripeIndex(it.key.Token), it.dbKey, t.engine.read)
 	if err == nil {
-		it.old, it.oldDigest, it.exists, it.inferred, it.new.state = r, digest, exists, false, r.state
+		it.old, it.oldDigest, it.exists, it.oldRecordInferred, it.new.state = r, digest, exists, false, r.state
 	}
 	return err
 }

@@ -78,9 +78,9 @@ type writeThrottle struct {
 
 	sampling sync.Mutex // guards the fields below; only acquired with TryLock
 	// flushedBytes is the total size of the blob files that flushes had written as of the last
-	// sample. youngBytes estimates how many of those bytes are in files that are too recent for
+	// sample. recentBlobBytes estimates how many of those bytes are in files that are too recent for
 	// Pebble to rewrite (see RewriteMinimumAge). It is an exponentially decaying sum.
-	flushedBytes, youngBytes uint64
+	flushedBytes, recentBlobBytes uint64
 }
 
 // throttleWrite delays a write of the given size if compactions are behind. It returns early if ctx
@@ -114,12 +114,12 @@ func (e *engine) sampleBacklog(elapsed time.Duration) compactionBacklog {
 	m, t := e.db.Metrics(), &e.throttle
 	decay := math.Exp(-elapsed.Seconds() / e.opts.valueSeparation.RewriteMinimumAge.Seconds())
 	flushed := m.Levels[0].BlobBytesFlushed
-	t.youngBytes, t.flushedBytes = uint64(float64(t.youngBytes)*decay)+flushed-t.flushedBytes, flushed
+	t.recentBlobBytes, t.flushedBytes = uint64(float64(t.recentBlobBytes)*decay)+flushed-t.flushedBytes, flushed
 	b := compactionBacklog{
 		sublevels: int(m.Levels[0].Sublevels), readAmp: m.ReadAmp(), valueBytes: m.BlobFiles.ValueSize,
 	}
 	if e.valueSeparation.idleFor(rewriteStarvedAfter) {
-		b.garbageBytes = saturatingSub(m.BlobFiles.ValueSize, m.BlobFiles.ReferencedValueSize+t.youngBytes)
+		b.garbageBytes = saturatingSub(m.BlobFiles.ValueSize, m.BlobFiles.ReferencedValueSize+t.recentBlobBytes)
 	}
 	return b
 }

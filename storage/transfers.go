@@ -65,10 +65,10 @@ const (
 	transferCompleteKind = 'c'
 	transferProgressKind = 'p'
 	transferKeySize      = 1 + 1 + 1 + 8 + 8 + 8
-	maxCursorSize        = 8 + maxScanKeySize
-	// maxScanKeySize is the maximum number of bytes that AppendRangeKey appends, reached when every
+	maxCursorSize        = 8 + maxRangeKeySize
+	// maxRangeKeySize is the maximum number of bytes that AppendRangeKey appends, reached when every
 	// key byte is escaped.
-	maxScanKeySize = 8 + 2*MaxPartitionKeyBytes + 2 + 2*MaxSortKeyBytes + 2
+	maxRangeKeySize = 8 + 2*MaxPartitionKeyBytes + 2 + 2*MaxSortKeyBytes + 2
 )
 
 // transferKey encodes 'v', kind, replication group, origin, and the first and last token. Progress

@@ -19,9 +19,9 @@ const pairSyncTimeout = time.Hour
 // to the owners. A request to another node is an RPC; a request to this node is a local call.
 type roundPeer struct{ rounds *Rounds }
 
-// sendAttestRequest sends m to node id, which may be this node. The receiver handles the request in
+// sendCloseTimestamp sends m to node id, which may be this node. The receiver handles the request in
 // Rounds.CloseTimestamp, the first step of a watermark round.
-func (p roundPeer) sendAttestRequest(
+func (p roundPeer) sendCloseTimestamp(
 	ctx context.Context, id ring.NodeID, epoch uint64, m *pb.Attest,
 ) (*pb.AttestReply, error) {
 	r := p.rounds
@@ -36,7 +36,7 @@ func (p roundPeer) CloseTimestamp(
 	ctx context.Context, id ring.NodeID, epoch uint64, at, lowWatermark causal.HLC, parts []antientropy.GroupPartition,
 ) (*pb.AttestReply, error) {
 	r := p.rounds
-	reply, err := p.sendAttestRequest(ctx, id, epoch, &pb.Attest{
+	reply, err := p.sendCloseTimestamp(ctx, id, epoch, &pb.Attest{
 		At: uint64(at), Through: uint64(lowWatermark), Parts: antientropy.PartsToProto(parts),
 	})
 	// The round treats a malformed reply as a failure, so do not record one.
@@ -48,7 +48,7 @@ func (p roundPeer) CloseTimestamp(
 
 func (p roundPeer) ProcessID(ctx context.Context, id ring.NodeID) (uint64, error) {
 	r := p.rounds
-	reply, err := p.sendAttestRequest(ctx, id, r.opts.State.Epoch().Number, &pb.Attest{})
+	reply, err := p.sendCloseTimestamp(ctx, id, r.opts.State.Epoch().Number, &pb.Attest{})
 	return reply.GetProcess(), err
 }
 

@@ -106,10 +106,10 @@ func Open(o Options, startClockBound causal.HLC) (*Detector, error) {
 
 // nodePosition measures how far a node's disk has progressed. Only a disk rollback lowers it.
 type nodePosition struct {
-	// clock is the persisted upper limit on the node's timestamps.
-	clock causal.HLC
-	// log is the node's write-ahead log position.
-	log uint64
+	// clockBound is the persisted upper limit on the node's timestamps.
+	clockBound causal.HLC
+	// walPosition is the node's write-ahead log position.
+	walPosition uint64
 }
 
 // RecordClockBound records a member's clock bound, the persisted upper limit on its timestamps.
@@ -119,7 +119,7 @@ func (d *Detector) RecordClockBound(id ring.NodeID, process, bound uint64) causa
 	if process == 0 || !d.opts.State.Snapshot().IsMember(id) {
 		return 0
 	}
-	return causal.HLC(d.peerClockBounds.record(id, process, bound, d.isMember).maxPrevious)
+	return causal.HLC(d.peerClockBounds.record(id, process, bound, d.isMember).maxBeforeRestart)
 }
 
 // RecordLogPosition records the write-ahead log position that a member reported.
@@ -151,7 +151,7 @@ func (d *Detector) OnClockReport(reported causal.HLC) {
 func (d *Detector) CheckClockRollback(reported causal.HLC) bool {
 	d.mu.Lock()
 	defer d.mu.Unlock()
-	if reported <= d.startClockBound || reported <= d.handledPosition.clock {
+	if reported <= d.startClockBound || reported <= d.handledPosition.clockBound {
 		return false
 	}
 	if err := d.opts.Clock.Observe(reported); err != nil {
@@ -159,7 +159,7 @@ func (d *Detector) CheckClockRollback(reported causal.HLC) bool {
 			"remembered", reported, "error", err)
 		return false
 	}
-	d.reportedPosition.clock = max(d.reportedPosition.clock, reported)
+	d.reportedPosition.clockBound = max(d.reportedPosition.clockBound, reported)
 	return true
 }
 
@@ -185,7 +185,7 @@ func (d *Detector) CheckLogRollback(id ring.NodeID, process uint64, r *pb.Rememb
 		return
 	}
 	d.mu.Lock()
-	d.reportedPosition.log = max(d.reportedPosition.log, lostPosition)
+	d.reportedPosition.walPosition = max(d.reportedPosition.walPosition, lostPosition)
 	ownershipKnown := d.ownershipKnown
 	d.mu.Unlock()
 	if ownershipKnown {
@@ -209,18 +209,18 @@ func (d *Detector) HandleRollback() {
 	if handled == (nodePosition{}) {
 		d.opts.Logger.Error(
 			"disk rollback detected: the data directory is older than the state that peers last saw; rebuilding all replicas from other nodes",
-			"clock_on_disk", d.startClockBound, "clock_remembered", reported.clock,
-			"log_on_disk", d.opts.Store.LogPosition().AtOpen(), "log_remembered", reported.log)
+			"clock_on_disk", d.startClockBound, "clock_remembered", reported.clockBound,
+			"log_on_disk", d.opts.Store.LogPosition().AtOpen(), "log_remembered", reported.walPosition)
 		err = errors.Join(d.opts.Store.ActorAllocator().RetireDurableActors(), d.markAllRebuilding())
 	}
 	if err == nil {
-		err = errors.Join(d.opts.Store.SetHLCBound(reported.clock), d.opts.Store.LogPosition().AdvanceTo(reported.log))
+		err = errors.Join(d.opts.Store.SetHLCBound(reported.clockBound), d.opts.Store.LogPosition().AdvanceTo(reported.walPosition))
 	}
 	if err != nil { // the next report of the rollback retries
 		d.opts.Logger.Error("failed to mark this node's replicas as needing a rebuild", "error", err)
 		return
 	}
-	d.opts.Clock.RaiseBound(reported.clock)
+	d.opts.Clock.RaiseBound(reported.clockBound)
 	d.mu.Lock()
 	d.handledPosition = reported
 	d.mu.Unlock()

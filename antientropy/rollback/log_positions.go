@@ -49,7 +49,7 @@ func (l *logPositions) markAllUnconfirmed(startPosition uint64, members []ring.N
 // sends the record back to that member.
 func (l *logPositions) recordedPosition(id ring.NodeID) *pb.RememberedLog {
 	pos, _ := l.get(id)
-	return &pb.RememberedLog{Process: pos.processID, Acknowledged: pos.current, Earlier: pos.maxPrevious}
+	return &pb.RememberedLog{Process: pos.processID, Acknowledged: pos.current, Earlier: pos.maxBeforeRestart}
 }
 
 // confirmOrDetectRollback checks r, a member's record of this node's log position. It considers

@@ -44,7 +44,7 @@ func newPeerPositions(metaKey string, numFields int) *peerPositions {
 }
 
 // numClockFields is the number of uint64 values persisted per member for clock bounds:
-// peerPosition's processID, four supersededProcesses, current and maxPrevious.
+// peerPosition's processID, four supersededProcesses, current and maxBeforeRestart.
 const numClockFields = 7
 
 func newClockPositions() *peerPositions { return newPeerPositions("node/remembered", numClockFields) }
@@ -55,7 +55,7 @@ type peerPosition struct {
 	processID           uint64
 	supersededProcesses [4]uint64 // earlier process IDs, most recent first
 	current             uint64    // highest value reported by the member's current process
-	maxPrevious         uint64    // highest value reported by earlier processes
+	maxBeforeRestart    uint64    // highest value reported by earlier processes
 	// unconfirmedStartPosition is this node's own log position at startup. It becomes 0 once the
 	// member has reported its record of this node's log for comparison. If this node restarts
 	// before that report, the field keeps the earlier position. Otherwise, writes made after a disk
@@ -71,7 +71,7 @@ func (pos peerPosition) advance(process, value uint64) peerPosition {
 		return pos
 	}
 	if pos.processID != process {
-		pos.maxPrevious = max(pos.maxPrevious, pos.current)
+		pos.maxBeforeRestart = max(pos.maxBeforeRestart, pos.current)
 		pos.current = 0
 		copy(pos.supersededProcesses[1:], pos.supersededProcesses[:])
 		pos.supersededProcesses[0], pos.processID = pos.processID, process
@@ -122,7 +122,7 @@ func (p *peerPositions) encode() ([]byte, uint64) {
 	b := append(make([]byte, 0, 1+len(p.byNode)*p.entrySize()), positionsFormatVersion)
 	for _, id := range slices.SortedFunc(maps.Keys(p.byNode), ring.NodeID.Compare) {
 		pos := p.byNode[id]
-		fields := [8]uint64{0: pos.processID, 5: pos.current, 6: pos.maxPrevious, 7: pos.unconfirmedStartPosition}
+		fields := [8]uint64{0: pos.processID, 5: pos.current, 6: pos.maxBeforeRestart, 7: pos.unconfirmedStartPosition}
 		copy(fields[1:], pos.supersededProcesses[:])
 		b = append(b, id[:]...)
 		for _, n := range fields[:p.numPersistedFields] {
@@ -154,7 +154,7 @@ func (p *peerPositions) decode(b []byte) (map[ring.NodeID]peerPosition, error) {
 			n[i] = binary.BigEndian.Uint64(b[len(id)+8*i:])
 		}
 		out[id] = peerPosition{
-			processID: n[0], supersededProcesses: [4]uint64(n[1:5]), current: n[5], maxPrevious: n[6],
+			processID: n[0], supersededProcesses: [4]uint64(n[1:5]), current: n[5], maxBeforeRestart: n[6],
 			unconfirmedStartPosition: n[7],
 		}
 	}

@@ -27,7 +27,7 @@ func TestPeerPositions(t *testing.T) {
 		{process: 7, bound: 500, want: 100}, // of a process that is over
 		{process: 9, bound: 20, want: 300},
 	} {
-		if got := r.record(a, step.process, step.bound, allMembers).maxPrevious; got != step.want {
+		if got := r.record(a, step.process, step.bound, allMembers).maxBeforeRestart; got != step.want {
 			t.Errorf("step %d: %v, want %v", i, got, step.want)
 		}
 	}
@@ -46,7 +46,7 @@ func TestPeerPositionsEncoding(t *testing.T) {
 	} {
 		r := c.memory
 		r.byNode[ring.NodeID{2}] = peerPosition{processID: 1, supersededProcesses: [4]uint64{2, 3, 4, 5},
-			current: 6, maxPrevious: 7, unconfirmedStartPosition: 8}
+			current: 6, maxBeforeRestart: 7, unconfirmedStartPosition: 8}
 		b, _ := r.encode()
 		want := "0102000000000000000000000000000000" +
 			"0000000000000001" + "0000000000000002000000000000000300000000000000040000000000000005" + "0000000000000006" + "0000000000000007" + c.want

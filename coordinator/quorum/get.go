@@ -88,7 +88,7 @@ type getReplica struct {
 	reading         bool // a read is in flight
 	lastReadKind    Kind // kind of the last read
 	slow            bool // the read in flight is overdue
-	replaced        bool // another candidate was contacted because this one was slow or failed
+	hasSubstitute   bool // another candidate was contacted because this one was slow or failed
 	answered        bool
 	digest          causal.Digest // digest in the latest answer
 	hasFullState    bool          // the latest answer included the state
@@ -229,10 +229,10 @@ func (g *Get) contactSubstitute(replica int, kind Kind) []Action {
 	p := &g.replicas[replica]
 	wanted := g.sets.containing(replica)
 	next := g.nextCandidate(wanted, 0)
-	if g.verdict != ReadPending || p.replaced || next < 0 {
+	if g.verdict != ReadPending || p.hasSubstitute || next < 0 {
 		return nil
 	}
-	p.replaced = true
+	p.hasSubstitute = true
 	switch {
 	case p.answered:
 		kind = ReadFull

@@ -170,7 +170,7 @@ func keyOfGet(g *Get, state specState, facts []placeFacts) getKey {
 			p.lastReadKind, f.kind = 0, 0
 		}
 		if f.out || state.verdict != ReadPending {
-			p.replaced, f.replaced = false, false
+			p.hasSubstitute, f.replaced = false, false
 		}
 		if f.out || state.hasResult() {
 			p.digest, f.digest = causal.Digest{}, causal.Digest{}

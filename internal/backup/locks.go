@@ -39,18 +39,18 @@ type LockResolver struct {
 	fs     vfs.FS
 	dir    string
 	sorter *storage.Sorter // nil until the first lock
-	// oldest is a time before the start of every transaction attempt that holds one of the added
+	// oldestAttemptStart is a time before the start of every transaction attempt that holds one of the added
 	// locks.
-	oldest causal.HLC
-	// numReads counts the attempts to read the transaction records. A damaged object causes a new
+	oldestAttemptStart causal.HLC
+	// numReadAttempts counts the attempts to read the transaction records. A damaged object causes a new
 	// attempt. Each sorter entry carries its attempt's number, so that join can ignore the entries
 	// of failed attempts.
-	numReads uint32
+	numReadAttempts uint32
 }
 
 // NewLockResolver returns a LockResolver that spills to dir. The caller must close it.
 func NewLockResolver(fs vfs.FS, dir string) *LockResolver {
-	return &LockResolver{fs: fs, dir: dir, oldest: causal.MaxHLC}
+	return &LockResolver{fs: fs, dir: dir, oldestAttemptStart: causal.MaxHLC}
 }
 
 // Close deletes the temporary files.
@@ -85,7 +85,7 @@ func (r *LockResolver) Add(key []byte, s causal.State) (err error) {
 		}
 	}
 	l := s.Lock()
-	r.oldest = min(r.oldest, archive.BoundaryBefore(time.UnixMilli(l.Attempt.Millis())))
+	r.oldestAttemptStart = min(r.oldestAttemptStart, archive.BoundaryBefore(time.UnixMilli(l.Attempt.Millis())))
 	return r.sorter.Add(slices.Concat(l.Record[:], []byte{tagLock}, key), sorterValue(0, s))
 }
 
@@ -120,7 +120,7 @@ func (r *LockResolver) readRecords(ctx context.Context, cut *history.Cut) ([]his
 	}
 	// Records from before the oldest lock's transaction are irrelevant. Pretend that their bucket
 	// was created at that time, so that usually only a few seconds of the log are read.
-	if b.Created = max(b.Created, r.oldest.Next()); b.Created > cut.At() {
+	if b.Created = max(b.Created, r.oldestAttemptStart.Next()); b.Created > cut.At() {
 		return nil, nil
 	}
 	records, err := cut.ForBucket(ctx, b)
@@ -128,13 +128,13 @@ func (r *LockResolver) readRecords(ctx context.Context, cut *history.Cut) ([]his
 		return nil, err
 	}
 	records, err = records.ReadWithFallback(ctx, func(c *history.Cut) error {
-		r.numReads++
+		r.numReadAttempts++
 		return c.ForEachItem(ctx, func(key []byte, s causal.State) error {
 			k, err := storage.DecodeRangeKey(b.ID, key)
 			if err != nil || len(k.Partition) != recordKeyBytes {
 				return err
 			}
-			return r.sorter.Add(slices.Concat(k.Partition, []byte{tagRecord}), sorterValue(r.numReads, s))
+			return r.sorter.Add(slices.Concat(k.Partition, []byte{tagRecord}), sorterValue(r.numReadAttempts, s))
 		})
 	})
 	return records.MissingParts(), err
@@ -146,7 +146,7 @@ func (r *LockResolver) join(ctx context.Context, apply func(key []byte, s causal
 	var merger history.Merger
 	var committed causal.RequestID // of the preceding record; attempt IDs are unique across records
 	merge := func(value []byte) error {
-		if read := binary.BigEndian.Uint32(value); read != 0 && read != r.numReads {
+		if read := binary.BigEndian.Uint32(value); read != 0 && read != r.numReadAttempts {
 			return nil
 		}
 		return merger.AddEncoded(causal.Linear, value[4:])
@@ -172,7 +172,7 @@ func applyArchivedLock(s causal.State) causal.State {
 }
 
 // sorterValue encodes s as a value for LockResolver.sorter. For a transaction record, read is the
-// current LockResolver.numReads. For a locked item, it is 0.
+// current LockResolver.numReadAttempts. For a locked item, it is 0.
 func sorterValue(read uint32, s causal.State) []byte {
 	return causal.AppendState(binary.BigEndian.AppendUint32(nil, read), s)
 }

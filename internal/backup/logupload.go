@@ -226,7 +226,7 @@ func (a *Archiver) packLoop(ctx context.Context) {
 		case <-ctx.Done():
 			return
 		case p := <-a.packCh:
-			err := a.uploader.put(ctx, logObject(p.spool, p.pack.Name, p.pack.Log, p.pack.Files), bulkStallTimeout)
+			err := a.uploader.put(ctx, logObject(p.spool, p.pack.Name, p.pack.Header, p.pack.Files), bulkStallTimeout)
 			if err != nil && ctx.Err() == nil {
 				a.o.Log.Info(
 					"failed to merge some log segments; the changes in them are archived, "+

@@ -316,7 +316,7 @@ func (w *bucketWriter) flush() error {
 		if err := errors.Join(errors.Join(errs...), commit.Wait(w.ctx), w.rs.throttle.wait(w.ctx, size)); err != nil {
 			return err
 		}
-		w.rs.restores.updateProgress(w.b, func(r *restoreState) { r.items += uint64(len(merges)) })
+		w.rs.restores.updateProgress(w.b, func(r *restoreState) { r.numItemsWritten += uint64(len(merges)) })
 		return nil
 	})
 	return nil

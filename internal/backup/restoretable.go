@@ -28,8 +28,8 @@ type restoreState struct {
 	// verifiedAndBackedUp is set once anti-entropy and the full backup of the restored bucket have
 	// finished.
 	verifiedAndBackedUp bool
-	// items counts the items written so far.
-	items uint64
+	// numItemsWritten counts the items written so far.
+	numItemsWritten uint64
 	// problem is the error message of the last step, or "" if that step succeeded.
 	problem string
 	// archiveIncomplete is set if the problem is that parts of the archive are missing or damaged.
@@ -82,7 +82,7 @@ func (t *restoreTable) reports() (out []*pb.RestoreReport) {
 	defer t.mu.Unlock()
 	for id, r := range t.states {
 		report := &pb.RestoreReport{
-			BucketId: id.bucket, BegunHlc: id.startHLC, Compared: r.verifiedAndBackedUp, Items: r.items,
+			BucketId: id.bucket, BegunHlc: id.startHLC, Compared: r.verifiedAndBackedUp, Items: r.numItemsWritten,
 			Problem: r.problem,
 		}
 		report.Incomplete, report.Missing = r.archiveIncomplete, r.missingParts

@@ -15,7 +15,7 @@ const maxDepth = 1000
 
 // The scanning functions in this file return the offset just past the JSON element that they
 // scanned. After a syntax error, they return invalid instead.
-const invalid = -1
+const invalidOffset = -1
 
 // fieldSet is a set of indexed fields. Bit i stands for Definition.fields[i].
 type fieldSet uint8
@@ -35,7 +35,7 @@ type scanner struct {
 func (s *scanner) scan(b []byte) bool {
 	b = bytes.TrimPrefix(b, []byte("\ufeff"))
 	end := s.value(b, skipSpace(b, 0), 0, fieldSet(uint(1)<<len(s.paths)-1))
-	return end != invalid && skipSpace(b, end) == len(b)
+	return end != invalidOffset && skipSpace(b, end) == len(b)
 }
 
 // value scans the JSON value that starts at b[i]. wanted is the set of indexed fields whose paths
@@ -57,7 +57,7 @@ func (s *scanner) value(b []byte, i, depth int, wanted fieldSet) (end int) {
 	default:
 		end = numberEnd(b, i)
 	}
-	for ; wanted != 0 && end != invalid; wanted &= wanted - 1 {
+	for ; wanted != 0 && end != invalidOffset; wanted &= wanted - 1 {
 		if f := wanted.first(); len(s.paths[f]) == depth {
 			s.found[f] = b[i:end]
 		}
@@ -68,7 +68,7 @@ func (s *scanner) value(b []byte, i, depth int, wanted fieldSet) (end int) {
 // container scans the object or array at i, which ends with closer.
 func (s *scanner) container(b []byte, i, depth int, wanted fieldSet, closer byte) int {
 	if depth == maxDepth {
-		return invalid
+		return invalidOffset
 	}
 	if i = skipSpace(b, i+1); byteAt(b, i) == closer {
 		return i + 1
@@ -76,15 +76,15 @@ func (s *scanner) container(b []byte, i, depth int, wanted fieldSet, closer byte
 	for n := int64(0); ; n++ {
 		var inner fieldSet
 		if closer == '}' {
-			if i, inner = s.key(b, i, depth, wanted); i == invalid {
-				return invalid
+			if i, inner = s.key(b, i, depth, wanted); i == invalidOffset {
+				return invalidOffset
 			}
 		} else if wanted != 0 {
 			var buf [20]byte
 			inner = s.descend(wanted, depth, strconv.AppendInt(buf[:0], n, 10))
 		}
-		if i = s.value(b, i, depth+1, inner); i == invalid {
-			return invalid
+		if i = s.value(b, i, depth+1, inner); i == invalidOffset {
+			return invalidOffset
 		}
 		switch i = skipSpace(b, i); byteAt(b, i) {
 		case closer:
@@ -92,7 +92,7 @@ func (s *scanner) container(b []byte, i, depth int, wanted fieldSet, closer byte
 		case ',':
 			i = skipSpace(b, i+1)
 		default:
-			return invalid
+			return invalidOffset
 		}
 	}
 }
@@ -101,16 +101,16 @@ func (s *scanner) container(b []byte, i, depth int, wanted fieldSet, closer byte
 // subset of wanted whose next path segment equals the key.
 func (s *scanner) key(b []byte, i, depth int, wanted fieldSet) (end int, inner fieldSet) {
 	if byteAt(b, i) != '"' {
-		return invalid, 0
+		return invalidOffset, 0
 	}
-	if end = stringEnd(b, i); end == invalid {
-		return invalid, 0
+	if end = stringEnd(b, i); end == invalidOffset {
+		return invalidOffset, 0
 	}
 	if wanted != 0 && end-i <= maxRawFieldBytes {
 		inner = s.descend(wanted, depth, unquote(b[i:end]))
 	}
 	if end = skipSpace(b, end); byteAt(b, end) != ':' {
-		return invalid, 0
+		return invalidOffset, 0
 	}
 	return skipSpace(b, end+1), inner
 }
@@ -144,7 +144,7 @@ func skipSpace(b []byte, i int) int {
 
 func literalEnd(b []byte, i int, literal string) int {
 	if !bytes.HasPrefix(b[i:], []byte(literal)) {
-		return invalid
+		return invalidOffset
 	}
 	return i + len(literal)
 }
@@ -173,14 +173,14 @@ func stringEnd(b []byte, i int) int {
 		case c == '"':
 			return i + 1
 		case c < ' ':
-			return invalid
+			return invalidOffset
 		case c != '\\':
 		case strings.IndexByte(`"\/bfnrt`, byteAt(b, i+1)) >= 0:
 			i++
 		case i+6 <= len(b) && b[i+1] == 'u' && len(bytes.TrimLeft(b[i+2:i+6], "0123456789abcdefABCDEF")) == 0:
 			i += 5
 		default:
-			return invalid
+			return invalidOffset
 		}
 	}
 }
@@ -208,7 +208,7 @@ func numberEnd(b []byte, i int) int {
 
 // digitsEnd scans one or more digits.
 func digitsEnd(b []byte, i int) int {
-	end := invalid
+	end := invalidOffset
 	for ; byteAt(b, i)-'0' <= 9; i++ {
 		end = i + 1
 	}

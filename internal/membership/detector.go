@@ -19,12 +19,12 @@ type Detector struct {
 	// nodes is copy-on-write: it is replaced under mu when a node is added.
 	nodes atomic.Pointer[map[ring.NodeID]*nodeHealth]
 	// start is when the Detector was created. lastTickNanos is the time of the last Tick.
-	// graceUntil is the end of the grace period after a stall of this process (see
+	// stallGraceEndNanos is the end of the grace period after a stall of this process (see
 	// inStallGracePeriod). Both are stored as nanoseconds since start, so that they follow the
 	// monotonic clock.
-	start                     time.Time
-	lastTickNanos, graceUntil atomic.Int64
-	numStalls                 atomic.Uint64
+	start                             time.Time
+	lastTickNanos, stallGraceEndNanos atomic.Int64
+	numStalls                         atomic.Uint64
 
 	// mu guards the fields below and the non-atomic fields of each nodeHealth. It is never held
 	// while a subscriber runs.

@@ -70,10 +70,10 @@ func (d *Detector) inStallGracePeriod(now time.Time) bool {
 	ticked := d.lastTickNanos.Load()
 	if ticked != 0 && at-ticked > int64(stallThreshold) && d.lastTickNanos.CompareAndSwap(ticked, at) {
 		d.numStalls.Add(1)
-		d.graceUntil.Store(at + int64(stallGrace))
+		d.stallGraceEndNanos.Store(at + int64(stallGrace))
 		return true
 	}
-	return at < d.graceUntil.Load()
+	return at < d.stallGraceEndNanos.Load()
 }
 
 // OnGossipAlive records that gossip considers a peer alive. A Dead or Left peer becomes Alive. A

@@ -32,10 +32,10 @@ type HostResolver interface {
 // up as soon as an answer shows that the name may refer to another node.
 type SeedResolver struct {
 	Resolver HostResolver
-	// Expect and Join are the values of --bootstrap-expect and --join.
-	Expect     int
-	Join       []string
-	GossipAddr string
+	// ExpectedMembers and JoinAddrs are the values of --bootstrap-expect and --join.
+	ExpectedMembers int
+	JoinAddrs       []string
+	GossipAddr      string
 
 	nextLookup    time.Time
 	ambiguous     bool // an answer has included another node
@@ -44,7 +44,7 @@ type SeedResolver struct {
 
 // IsSelfAtStartup reports whether this node is the bootstrap node; see IsBootstrapNode.
 func (r *SeedResolver) IsSelfAtStartup(ctx context.Context) bool {
-	return IsBootstrapNode(ctx, r.Expect, r.Join, r.GossipAddr, r.lookup)
+	return IsBootstrapNode(ctx, r.ExpectedMembers, r.JoinAddrs, r.GossipAddr, r.lookup)
 }
 
 // IsSelf implements FirstSeed.
@@ -52,7 +52,7 @@ func (r *SeedResolver) IsSelf(ctx context.Context) bool {
 	if r.ambiguous || time.Now().Before(r.nextLookup) {
 		return false
 	}
-	if IsBootstrapNode(ctx, r.Expect, r.Join, r.GossipAddr, r.lookup) {
+	if IsBootstrapNode(ctx, r.ExpectedMembers, r.JoinAddrs, r.GossipAddr, r.lookup) {
 		r.confirmations++
 	}
 	return !r.ambiguous && r.confirmations >= seedConfirmations

@@ -43,7 +43,7 @@ func TestSeedResolver(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				dns := &scriptedDNS{answers: c.answers}
-				r := &SeedResolver{Resolver: dns, Expect: 3, Join: []string{"seed:7402"}, GossipAddr: self + ":7402"}
+				r := &SeedResolver{Resolver: dns, ExpectedMembers: 3, JoinAddrs: []string{"seed:7402"}, GossipAddr: self + ":7402"}
 				start := time.Now()
 				got := r.IsSelfAtStartup(t.Context())
 				for !got && time.Since(start) < time.Minute {

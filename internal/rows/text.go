@@ -30,8 +30,8 @@ var unsupportedFormats = []struct{ magic, name string }{
 	{"\x00\x00\xfe\xff", "in UTF-32: convert it to UTF-8 with iconv"},
 }
 
-// Text returns the content of a text file, decompressed and in UTF-8 without a byte order mark.
-func Text(file io.Reader) (io.Reader, error) {
+// NewTextReader returns the content of a text file, decompressed and in UTF-8 without a byte order mark.
+func NewTextReader(file io.Reader) (io.Reader, error) {
 	text, _, err := decodeText(bufio.NewReader(file))
 	return text, err
 }

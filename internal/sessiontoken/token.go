@@ -103,9 +103,9 @@ func (t *Token) bind(cluster uint32) error {
 // its clock to this timestamp.
 func (t *Token) Latest() causal.HLC { return t.latest }
 
-// Copy is an item's state as a coordinator read or wrote it, along with how widely that state is
+// ObservedState is an item's state as a coordinator read or wrote it, along with how widely that state is
 // replicated.
-type Copy struct {
+type ObservedState struct {
 	Item   causal.ItemKey
 	Policy causal.Policy
 	State  causal.State
@@ -119,10 +119,12 @@ type Copy struct {
 // the token does not list. Those versions are on a majority of the owners and are no newer than
 // t.horizon. It therefore suffices that c comes from a majority, or that c's low watermark has
 // reached t.horizon.
-func (t *Token) CoversHorizon(c Copy) bool { return c.FromMajority || c.State.Floor >= t.horizon }
+func (t *Token) CoversHorizon(c ObservedState) bool {
+	return c.FromMajority || c.State.Floor >= t.horizon
+}
 
 // Accepts reports whether c reflects every version of its item that the session has observed.
-func (t *Token) Accepts(c Copy) bool {
+func (t *Token) Accepts(c ObservedState) bool {
 	item := newItemID(c.Item)
 	return t.CoversHorizon(c) && !slices.ContainsFunc(t.entries, func(e entry) bool {
 		if e.item != item || e.reflectedIn(c.Policy, c.State) {
@@ -140,7 +142,7 @@ func (t *Token) Accepts(c Copy) bool {
 
 // RecordRead adds the result of a read to the token. asOf is the time that the read used to decide
 // which versions had expired.
-func (t *Token) RecordRead(c Copy, asOf causal.HLC) {
+func (t *Token) RecordRead(c ObservedState, asOf causal.HLC) {
 	// The read may reflect a delete whose tombstone was purged, which leaves no version to list.
 	// Raise the horizon, so that later reads reject replicas that have not seen the delete.
 	t.horizon = max(t.horizon, c.State.PurgeLevel)
@@ -155,10 +157,10 @@ func (t *Token) RecordRead(c Copy, asOf causal.HLC) {
 // RecordWrite adds the newly written version v to the token. c is the coordinator's state after the
 // write. Listing v alone is enough: replicas exchange whole states, so a replica that has v has
 // also received the other versions in c.
-func (t *Token) RecordWrite(c Copy, v causal.Version) { t.record(c, []causal.Version{v}) }
+func (t *Token) RecordWrite(c ObservedState, v causal.Version) { t.record(c, []causal.Version{v}) }
 
 // record adds entries for versions, and removes the item's other entries if c reflects them.
-func (t *Token) record(c Copy, versions []causal.Version) {
+func (t *Token) record(c ObservedState, versions []causal.Version) {
 	item := newItemID(c.Item)
 	t.entries = slices.DeleteFunc(slices.Clone(t.entries), func(e entry) bool {
 		return e.item == item && e.reflectedIn(c.Policy, c.State) && !causal.State{Versions: versions}.Has(e.dot)

@@ -17,8 +17,8 @@ func version(actor causal.Actor, h causal.HLC, id byte) causal.Version {
 	return causal.Version{Dot: causal.Dot{Actor: actor, HLC: h}, RequestID: causal.RequestID{15: id}}
 }
 
-func copyOf(item int, versions ...causal.Version) Copy {
-	return Copy{
+func copyOf(item int, versions ...causal.Version) ObservedState {
+	return ObservedState{
 		Item:  causal.ItemKey{Bucket: 1, Partition: []byte("k"), Sort: fmt.Append(nil, item)},
 		State: causal.State{Versions: versions},
 	}
@@ -56,7 +56,7 @@ func TestAcceptsMatchesMerge(t *testing.T) {
 			default:
 				replicas[i], _ = causal.Mint(policy, replicas[i], causal.Actor(i+1), h, w)
 			}
-			c := Copy{Policy: policy, State: replicas[rng.IntN(3)]}
+			c := ObservedState{Policy: policy, State: replicas[rng.IntN(3)]}
 			want := causal.Merge(policy, c.State, seen).Digest() == c.State.Digest()
 			if got := token.Accepts(c); got != want {
 				t.Fatalf("run %d: Accepts(%+v) = %t after reading %+v", run, c.State, got, seen)

@@ -39,9 +39,9 @@ func (mv *Mover) MayBeIncomplete(e *ring.Epoch, partition, group int) bool {
 	return e.Origin(partition, group) != 0 && slices.Contains(e.Owners(partition, group), mv.opts.Self)
 }
 
-// Missing counts the ranges for which a node lacks the data. A range does not count if the node's
+// MissingRangeCounts counts the ranges for which a node lacks the data. A range does not count if the node's
 // replica is complete, even if a rebalance makes the node stream the range again.
-type Missing struct {
+type MissingRangeCounts struct {
 	// Total counts the ranges that the node owns or gains in the current rebalance.
 	Total int
 	// Required counts the missing ranges that keep the node from reporting itself as settled (fully
@@ -53,21 +53,21 @@ type Missing struct {
 
 // MissingRanges counts the ranges that this node has not finished streaming. It reads the
 // completion markers from the store, and returns zero counts if the store has failed.
-func (mv *Mover) MissingRanges() Missing {
+func (mv *Mover) MissingRanges() MissingRangeCounts {
 	snap := mv.opts.Metadata.Snapshot()
 	if !snap.Bootstrapped() || snap.Epoch.Number == 0 {
-		return Missing{}
+		return MissingRangeCounts{}
 	}
 	complete, err := mv.opts.Store.TransferLog().Completed()
 	if err != nil {
-		return Missing{}
+		return MissingRangeCounts{}
 	}
 	return countMissing(snap.Epoch, mv.opts.Self, snap.DistinctQuorums(), complete)
 }
 
 func countMissing(
 	e *ring.Epoch, self ring.NodeID, quorums []ring.Quorums, complete []storage.CompletedTransfer,
-) (m Missing) {
+) (m MissingRangeCounts) {
 	markers := indexMarkers(complete)
 	_, inBase := e.Base.Member(self)
 	for _, task := range Plan(e, self, quorums, complete, func(ring.NodeID) bool { return false }, 0) {

@@ -95,15 +95,15 @@ func TestCountMissing(t *testing.T) {
 		e        *ring.Epoch
 		self     int
 		complete []storage.CompletedTransfer
-		want     Missing
+		want     MissingRangeCounts
 	}{
-		"joiner":                    {joining, 4, nil, Missing{4, 4}},
-		"owner during a join":       {joining, 2, nil, Missing{}},
-		"joiner after the commit":   {joined, 4, streamed[:1], Missing{3, 3}},
-		"member during a leave":     {leaving, 2, nil, Missing{1, 0}},
-		"member after a leave":      {epoch(leaving.Commit()), 2, nil, Missing{3, 3}},
-		"incomplete during a split": {splitting, 4, streamed[:1], Missing{6, 6}},
-		"complete during a split":   {splitting, 4, streamed, Missing{}},
+		"joiner":                    {joining, 4, nil, MissingRangeCounts{4, 4}},
+		"owner during a join":       {joining, 2, nil, MissingRangeCounts{}},
+		"joiner after the commit":   {joined, 4, streamed[:1], MissingRangeCounts{3, 3}},
+		"member during a leave":     {leaving, 2, nil, MissingRangeCounts{1, 0}},
+		"member after a leave":      {epoch(leaving.Commit()), 2, nil, MissingRangeCounts{3, 3}},
+		"incomplete during a split": {splitting, 4, streamed[:1], MissingRangeCounts{6, 6}},
+		"complete during a split":   {splitting, 4, streamed, MissingRangeCounts{}},
 	} {
 		if got := countMissing(test.e, id(test.self), majority, test.complete); got != test.want {
 			t.Errorf("%s: got %+v, want %+v", name, got, test.want)

@@ -34,8 +34,8 @@ func decodeAction(d decoder) (none client.Action, _ error) {
 	}
 	value, valueErr := a.value.bytes()
 	conditions, conditionErr := a.conditions()
-	ttl, ttlErr := optional(a.ttl, parseTTL)
-	fence, fenceErr := optional(a.fence, parseFence)
+	ttl, ttlErr := parseOptionalField(a.ttl, parseTTL)
+	fence, fenceErr := parseOptionalField(a.fence, parseFence)
 	if err := cmp.Or(valueErr, conditionErr, ttlErr, fenceErr, a.validate(value != nil, len(conditions))); err != nil {
 		return none, err
 	}
@@ -73,8 +73,8 @@ func (a *action) validate(hasValue bool, conditions int) error {
 }
 
 func (a *action) conditions() ([]client.CallOption, error) {
-	version, versionErr := optional(a.ifVersion, parseVersion)
-	context, contextErr := optional(a.context, parseContext)
+	version, versionErr := parseOptionalField(a.ifVersion, parseVersion)
+	context, contextErr := parseOptionalField(a.context, parseContext)
 	value, valueErr := a.ifValue.bytes()
 	all := slices.Concat(version, context)
 	if value != nil {
@@ -92,9 +92,9 @@ func (a *action) conditions() ([]client.CallOption, error) {
 	return all, cmp.Or(versionErr, contextErr, valueErr)
 }
 
-// optional parses the text of an optional JSON field into a call option. It returns no options if
+// parseOptionalField parses the text of an optional JSON field into a call option. It returns no options if
 // text is nil, which means that the field is absent.
-func optional(text *string, parse func(string) (client.CallOption, error)) ([]client.CallOption, error) {
+func parseOptionalField(text *string, parse func(string) (client.CallOption, error)) ([]client.CallOption, error) {
 	if text == nil {
 		return nil, nil
 	}

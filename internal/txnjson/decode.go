@@ -20,8 +20,8 @@ type decoder struct{ *json.Decoder }
 // *int64, *bool or []byte. That variable stays nil if the field is absent.
 type fields map[string]any
 
-// element decodes one element of a list.
-type element func(decoder) error
+// elementDecoder decodes one element of a list.
+type elementDecoder func(decoder) error
 
 // decode reads a document that consists of one object.
 func decode(data []byte, into fields) error {
@@ -65,7 +65,7 @@ func (d decoder) object(into fields) error {
 		switch target := into[name].(type) {
 		case nil:
 			err = fmt.Errorf("unknown field %.100q", name)
-		case element:
+		case elementDecoder:
 			err = d.list(name, target)
 		default:
 			err = d.scalar(name, target)
@@ -77,7 +77,7 @@ func (d decoder) object(into fields) error {
 	return d.expect('}', "the end of the object")
 }
 
-func (d decoder) list(name string, next element) error {
+func (d decoder) list(name string, next elementDecoder) error {
 	if err := d.expect('[', "a list of "+name); err != nil {
 		return err
 	}

@@ -23,7 +23,7 @@ type Write struct {
 // ParseWrite parses an object with the fields "actions" and, optionally, "token".
 func ParseWrite(data []byte) (w Write, _ error) {
 	var token *string
-	err := decode(data, fields{"token": &token, "actions": element(func(d decoder) error {
+	err := decode(data, fields{"token": &token, "actions": elementDecoder(func(d decoder) error {
 		action, err := decodeAction(d)
 		w.Actions = append(w.Actions, action)
 		return err
@@ -44,7 +44,7 @@ func ParseWrite(data []byte) (w Write, _ error) {
 
 // ParseGet parses an object with the field "items".
 func ParseGet(data []byte) (items []client.ItemRef, _ error) {
-	err := decode(data, fields{"items": element(func(d decoder) error {
+	err := decode(data, fields{"items": elementDecoder(func(d decoder) error {
 		item, err := decodeItem(d, fields{})
 		items = append(items, item)
 		return err

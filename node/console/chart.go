@@ -47,11 +47,11 @@ type chartRow struct {
 	Values []string // the maximum of each series since the previous row
 }
 
-// series describes one line of a chart. class is the line's CSS class, and name is its label. The
+// series describes one line of a chart. cssClass is the line's CSS class, and name is its label. The
 // value function returns NaN for an unknown value.
 type series struct {
-	class, name string
-	value       func(*client.ActivityInterval) float64
+	cssClass, name string
+	value          func(*client.ActivityInterval) float64
 }
 
 // unit describes the values on a vertical axis.
@@ -161,7 +161,7 @@ func (p plot) chart(title string, u unit, allSeries ...series) chart {
 	}
 	last := len(p.Intervals) - 1
 	for k, s := range allSeries {
-		line := chartLine{Class: s.class, Name: s.name, Latest: u.text(values[k][last]), Path: p.path(values[k], top)}
+		line := chartLine{Class: s.cssClass, Name: s.name, Latest: u.text(values[k][last]), Path: p.path(values[k], top)}
 		if v := peak(values[k]); !math.IsNaN(v) {
 			line.Peak = u.format(v)
 		}

@@ -98,7 +98,7 @@ func (r *request) parsePutItem(in *putItemJSON) (item client.PutItem, err error)
 	if item.Key, err = in.parse(); err != nil {
 		return item, err
 	}
-	if item.Value, err = oneOf("value", in.Value, in.ValueBase64); err != nil {
+	if item.Value, err = textOrBase64Field("value", in.Value, in.ValueBase64); err != nil {
 		return item, err
 	} else if item.Value == nil {
 		return item, errors.New("value is required")

@@ -36,9 +36,9 @@ func textOrBinary(b []byte) (text, []byte) {
 	return nil, b
 }
 
-// oneOf returns whichever of t and binary is set, or nil if neither is. They hold a JSON field and
+// textOrBase64Field returns whichever of t and binary is set, or nil if neither is. They hold a JSON field and
 // its _base64 variant, so setting both is an error. name is the field's name.
-func oneOf(name string, t text, binary []byte) ([]byte, error) {
+func textOrBase64Field(name string, t text, binary []byte) ([]byte, error) {
 	switch {
 	case t == nil:
 		return binary, nil
@@ -62,8 +62,8 @@ func newKeyJSON(key client.Key) (k keyJSON) {
 }
 
 func (k *keyJSON) parse() (client.Key, error) {
-	partition, partitionErr := oneOf("partition_key", k.Partition, k.PartitionBase64)
-	sort, sortErr := oneOf("sort_key", k.Sort, k.SortBase64)
+	partition, partitionErr := textOrBase64Field("partition_key", k.Partition, k.PartitionBase64)
+	sort, sortErr := textOrBase64Field("sort_key", k.Sort, k.SortBase64)
 	return client.Key{Partition: partition, Sort: sort},
 		cmp.Or(partitionErr, sortErr, require(len(partition) > 0, "partition_key is required"))
 }

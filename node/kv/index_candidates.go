@@ -36,7 +36,7 @@ const (
 // fillPage fetches and reads candidates until the page ends. It returns the next page's token, if any.
 func (q *indexQuery) fillPage(ctx context.Context) (token []byte, err error) {
 	q.batchSize = firstCandidateBatch
-	req := coordinator.IndexRequest{Bucket: q.bucket.ID, Index: q.index.ID, Group: q.bucket.Group, Range: q.entries}
+	req := coordinator.IndexRequest{Bucket: q.bucket.ID, Index: q.index.ID, Group: q.bucket.Group, Range: q.entryRange}
 	var last []byte // the last entry examined
 	for {
 		start := time.Now()
@@ -129,11 +129,11 @@ func (q *indexQuery) examine(ctx context.Context, term []byte, item *pb.Item) bo
 		q.numStale++
 		return true
 	}
-	size += q.size
+	size += q.responseBytes
 	if len(q.items) > 0 && size > admission.LargeMessageBytes &&
 		(size > targetResponseBytes || !q.kv.gate.TryReserveMemory(ctx, size)) {
 		return false
 	}
-	q.items, q.size = append(q.items, item), size
+	q.items, q.responseBytes = append(q.items, item), size
 	return true
 }

@@ -57,19 +57,19 @@ type indexQuery struct {
 	*Indexes
 	bucket *metadata.Bucket
 	index  *metadata.Index
-	// entries is the range of index entries that remains to be read.
-	entries index.Range
+	// entryRange is the range of index entries that remains to be read.
+	entryRange index.Range
 	// fingerprint ties page tokens to this query.
 	fingerprint []byte
 	// limit is the maximum number of items in the page. level is the read consistency level.
 	limit, level int
 	readOptions  *pb.ReadOptions
 
-	items        []*pb.Item
-	size         int // of items
-	maxItemBytes int // of the candidates read so far
-	batchSize    int // the maximum for the next batch of candidates
-	numStale     int // candidates that did not match
+	items         []*pb.Item
+	responseBytes int // of items
+	maxItemBytes  int // of the candidates read so far
+	batchSize     int // the maximum for the next batch of candidates
+	numStale      int // candidates that did not match
 }
 
 // run returns one page from the resolved index.
@@ -127,7 +127,7 @@ func (q *indexQuery) parseRange(req *pb.QueryIndexRequest) error {
 		return rpcerr.Invalid(pb.Reason_REASON_INVALID_ARGUMENT, "index %q: %v", q.index.Name, err)
 	}
 	r.Reverse = req.GetReverse()
-	q.entries, q.fingerprint = r, indexFingerprint(q.bucket.ID, q.index.ID, r)
+	q.entryRange, q.fingerprint = r, indexFingerprint(q.bucket.ID, q.index.ID, r)
 	if len(req.GetPageToken()) == 0 {
 		return nil
 	}
@@ -135,7 +135,7 @@ func (q *indexQuery) parseRange(req *pb.QueryIndexRequest) error {
 	if err != nil || !r.Contains(last) {
 		return errInvalidPageToken
 	}
-	q.entries = r.After(last)
+	q.entryRange = r.After(last)
 	return nil
 }
 

@@ -18,9 +18,9 @@ import (
 )
 
 const (
-	// maxTokenBytes limits the size of an idempotency token.
-	maxTokenBytes       = 256
-	maxFingerprintBytes = 64
+	// maxIdempotencyTokenBytes limits the size of an idempotency token.
+	maxIdempotencyTokenBytes = 256
+	maxFingerprintBytes      = 64
 )
 
 // Transactions serves the Transactions service. It validates requests for package transaction.
@@ -57,8 +57,8 @@ func (t *Transactions) Transact(ctx context.Context, m *pb.TransactRequest) (*pb
 	}
 	if !resp.GetCommitted() {
 		rejection := conditionalWriteRejections[min(result.Refusal, coordinator.PreviouslyRefused)]
-		resp.Refused, resp.RefusedAction = rejection.reason, uint32(result.Action)
-		resp.Message = fmt.Sprintf("actions[%d]: %s", result.Action, rejection.text)
+		resp.Refused, resp.RefusedAction = rejection.reason, uint32(result.RefusedActionIndex)
+		resp.Message = fmt.Sprintf("actions[%d]: %s", result.RefusedActionIndex, rejection.text)
 	}
 	return resp, nil
 }
@@ -110,8 +110,8 @@ func checkTransactLimits(m *pb.TransactRequest) error {
 	switch n := len(m.GetActions()); {
 	case n > transaction.MaxItems, n == 0 && len(m.GetToken()) == 0:
 		return invalidArgument("a transaction must have 1 to %d actions, got %d", transaction.MaxItems, n)
-	case len(m.GetToken()) > maxTokenBytes:
-		return invalidArgument("the idempotency token is too long: %d bytes (maximum %d)", len(m.GetToken()), maxTokenBytes)
+	case len(m.GetToken()) > maxIdempotencyTokenBytes:
+		return invalidArgument("the idempotency token is too long: %d bytes (maximum %d)", len(m.GetToken()), maxIdempotencyTokenBytes)
 	case len(m.GetFingerprint()) > maxFingerprintBytes:
 		return invalidArgument("the fingerprint is too long: %d bytes (maximum %d)",
 			len(m.GetFingerprint()), maxFingerprintBytes)

@@ -52,8 +52,8 @@ type Action struct {
 // Result is the outcome of a transaction, which has committed unless Refusal is set.
 type Result struct {
 	Refusal coordinator.Refusal
-	// Action is the index in Request.Actions of the refused action.
-	Action int
+	// RefusedActionIndex is the index in Request.Actions of the refused action.
+	RefusedActionIndex int
 	// Repeated reports that an earlier request decided the outcome.
 	Repeated bool
 }
@@ -311,7 +311,7 @@ func (m *Manager) abort(ctx context.Context, req *Request, r record, locks []loc
 		}
 	}
 	m.rejected.Add(1)
-	return Result{Refusal: locks[i].refusal, Action: i}, nil
+	return Result{Refusal: locks[i].refusal, RefusedActionIndex: i}, nil
 }
 
 // rollBack releases locks and aborts the record of an attempt that can no longer commit. The two

@@ -31,9 +31,9 @@ type SegmentBlocks struct {
 // StripePiece lists the blocks of one segment that belong to one stripe. A stripe is a contiguous
 // part of a merged log object that holds the blocks of a subset of the buckets.
 type StripePiece struct {
-	// Segment is an index into the segments that were passed to ArrangeInStripes.
-	Segment int
-	Blocks  []int // block indexes within the segment, ascending
+	// SegmentIndex is an index into the segments that were passed to ArrangeInStripes.
+	SegmentIndex int
+	Blocks       []int // block indexes within the segment, ascending
 }
 
 // laneSet is a bit set of lanes (see NumLanes).

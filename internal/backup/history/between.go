@@ -17,8 +17,8 @@ func (h *History) PlanLogOnlyCut(_ context.Context, b Bucket, from, to causal.HL
 	if to > h.Frontier {
 		return nil, fmt.Errorf("%s has not been archived yet: %w", archive.FormatBoundary(to), ErrNotRestorable)
 	}
-	none := &backupSet{watermarks: slices.Repeat([]causal.HLC{from}, archive.NumLeaves)}
-	c := &Cut{h: h, bucket: b, at: to, backups: none, minWatermark: from, logOnly: true}
+	none := &backupSet{watermarkByLeaf: slices.Repeat([]causal.HLC{from}, archive.NumLeaves)}
+	c := &Cut{h: h, bucket: b, at: to, backups: none, minBackupWatermark: from, logOnly: true}
 	if err := c.checkComplete(); err != nil {
 		return nil, err
 	}

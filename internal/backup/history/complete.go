@@ -89,8 +89,8 @@ func (h *History) planCut(ctx context.Context, b Bucket, at, logStart causal.HLC
 	if c.backups, err = h.chooseFullBackups(ctx, b, at); err != nil {
 		return nil, err
 	}
-	c.minWatermark = slices.Min(c.backups.watermarks)
-	c.lacksFullBackup = c.minWatermark < logStart || b.RestoreStartedAt > 0 &&
+	c.minBackupWatermark = slices.Min(c.backups.watermarkByLeaf)
+	c.lacksFullBackup = c.minBackupWatermark < logStart || b.RestoreStartedAt > 0 &&
 		slices.Contains(c.backups.rangeByLeaf[:], 0)
 	if partial && len(c.MissingParts()) > 0 {
 		c.backups.useDamagedBackups()
@@ -129,7 +129,7 @@ func (c *Cut) ReportGap(description string) ([]Gap, error) {
 // MissingParts returns the gaps in the archive that affect this snapshot. ForEachItem reads more
 // log headers, so it can reveal further gaps.
 func (c *Cut) MissingParts() (out []Gap) {
-	h, replayFrom := c.h, max(c.minWatermark, c.logStart)
+	h, replayFrom := c.h, max(c.minBackupWatermark, c.logStart)
 	if c.lacksFullBackup {
 		out = append(out, Gap{Description: noFullBackupDescription, Span: archive.AllTime[0]})
 	}
@@ -210,7 +210,7 @@ func (c *Cut) ReadWithFallback(ctx context.Context, read func(*Cut) error) (*Cut
 		}
 		var next *Cut
 		if c.logOnly {
-			next, err = h.PlanLogOnlyCut(ctx, c.bucket, c.minWatermark, c.at)
+			next, err = h.PlanLogOnlyCut(ctx, c.bucket, c.minBackupWatermark, c.at)
 		} else {
 			next, err = h.planCut(ctx, c.bucket, c.at, c.logStart, c.allowGaps)
 		}

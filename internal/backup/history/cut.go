@@ -45,9 +45,9 @@ type Cut struct {
 	h      *History
 	bucket Bucket
 	// at is the time of the snapshot.
-	at           causal.HLC
-	backups      *backupSet
-	minWatermark causal.HLC // lowest watermark in backups
+	at                 causal.HLC
+	backups            *backupSet
+	minBackupWatermark causal.HLC // lowest watermark in backups
 	// logStart is when backups were enabled. lacksFullBackup is set if the bucket has older or
 	// restored items that are in no usable full backup.
 	logStart        causal.HLC
@@ -124,7 +124,7 @@ func (c *Cut) read(ctx context.Context, visitBackup, visitLog func(key []byte, s
 		})
 	}
 	for _, n := range h.logs {
-		if n.From >= at || n.End <= c.minWatermark {
+		if n.From >= at || n.End <= c.minBackupWatermark {
 			continue
 		}
 		group.Go(func() error { return c.damage.recordIfDamaged(c.readLogObject(ctx, n, visitLog)) })
@@ -138,7 +138,7 @@ func (c *Cut) read(ctx context.Context, visitBackup, visitLog func(key []byte, s
 // readLogObject calls visit with the versions in a log object. It skips changes after the snapshot
 // time, and changes at or below the low watermark of the item's full backup.
 func (c *Cut) readLogObject(ctx context.Context, n archive.Name, visit func([]byte, causal.State) error) error {
-	b, at, watermarks := c.bucket, c.at, c.backups.watermarks
+	b, at, watermarks := c.bucket, c.at, c.backups.watermarkByLeaf
 	log, o, err := c.h.openLog(ctx, n)
 	if err != nil {
 		return err
@@ -211,10 +211,10 @@ type backupRange struct {
 type backupSet struct {
 	ranges []backupRange
 	// rangeByLeaf maps each leaf (the top 16 bits of a token) to a 1-based index into ranges, or to
-	// 0 if no backup covers it. watermarks holds, for each leaf, the time after which the log is
+	// 0 if no backup covers it. watermarkByLeaf holds, for each leaf, the time after which the log is
 	// replayed.
-	rangeByLeaf [archive.NumLeaves]int
-	watermarks  []causal.HLC
+	rangeByLeaf     [archive.NumLeaves]int
+	watermarkByLeaf []causal.HLC
 	// damageErrs describes the full backups that were skipped, and damagedRanges holds their ranges
 	// if their headers are intact.
 	damageErrs    []error
@@ -226,7 +226,7 @@ type backupSet struct {
 // be damaged. A leaf without such a backup is restored from the log alone, starting at the bucket's
 // creation.
 func (h *History) chooseFullBackups(ctx context.Context, b Bucket, at causal.HLC) (*backupSet, error) {
-	out := &backupSet{watermarks: make([]causal.HLC, archive.NumLeaves)}
+	out := &backupSet{watermarkByLeaf: make([]causal.HLC, archive.NumLeaves)}
 	missing := archive.NumLeaves
 	for _, n := range h.fullBackups {
 		if missing == 0 || n.End <= max(b.Created, b.RestoreStartedAt) {
@@ -257,7 +257,7 @@ func (h *History) chooseFullBackups(ctx context.Context, b Bucket, at causal.HLC
 	}
 	for leaf, rangeNum := range out.rangeByLeaf {
 		if rangeNum == 0 {
-			out.watermarks[leaf] = max(b.Created, 1) - 1
+			out.watermarkByLeaf[leaf] = max(b.Created, 1) - 1
 		}
 	}
 	return out, nil
@@ -291,7 +291,7 @@ func (h *History) usableRanges(
 func (b *backupSet) assignLeaves(r archive.Range) (numAssigned int) {
 	for leaf := int(r.FirstLeaf); leaf <= int(r.LastLeaf); leaf++ {
 		if b.rangeByLeaf[leaf] == 0 {
-			b.rangeByLeaf[leaf], b.watermarks[leaf] = len(b.ranges), r.LowWatermark
+			b.rangeByLeaf[leaf], b.watermarkByLeaf[leaf] = len(b.ranges), r.LowWatermark
 			numAssigned++
 		}
 	}

@@ -45,9 +45,9 @@ type downtime struct {
 	log *nodeLog
 	// prevIndex is the index in log.names of the last object from before the restart, or -1.
 	prevIndex int
-	// process is the ID of the server process that started after the downtime. Its first segments
+	// nextProcess is the ID of the server process that started after the downtime. Its first segments
 	// span the period.
-	process uint64
+	nextProcess uint64
 }
 
 // contradictedBy reports whether a peer's log header shows that the node uploaded during the
@@ -221,7 +221,7 @@ func (h *History) rollbackGaps() (out []Gap) {
 				continue
 			}
 			description := fmt.Sprintf(
-				"log/%x: the log segments from before process %016x started are missing", d.log.node, d.process)
+				"log/%x: the log segments from before process %016x started are missing", d.log.node, d.nextProcess)
 			if d.prevIndex >= 0 {
 				last := d.log.names[d.prevIndex]
 				description = fmt.Sprintf("log/%x: the log segments after %016x/%010d are missing",

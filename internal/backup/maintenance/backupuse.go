@@ -13,8 +13,8 @@ import (
 type backupUse struct {
 	// backupIndex is the index of the full backup, or -1 if there is none.
 	backupIndex int
-	// watermark is the time from which such a restore replays the log.
-	watermark causal.HLC
+	// replayFrom is the time from which such a restore replays the log.
+	replayFrom causal.HLC
 	// targetTimes holds the restore times for which this starting point is used.
 	targetTimes archive.Span
 }

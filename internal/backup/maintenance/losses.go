@@ -160,7 +160,7 @@ func (x *logLoss) addUnrestorable(times archive.Spans, backupUses []backupUse) a
 	}
 	var affected []archive.Span
 	for _, u := range backupUses {
-		if u.watermark < x.logSpan.End {
+		if u.replayFrom < x.logSpan.End {
 			affected = append(affected, u.targetTimes)
 		}
 	}

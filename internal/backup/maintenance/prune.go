@@ -35,7 +35,7 @@ type PrunePlan struct {
 	Problems []Problem
 
 	inventory *inventory
-	gaps      []archive.Span // periods whose log is missing
+	logGaps   []archive.Span // periods whose log is missing
 	required  *requiredObjects
 }
 
@@ -111,7 +111,7 @@ func (p *PrunePlan) findProblems(ctx context.Context, headers []*archive.FullBac
 	v := &verifier{inventory: p.inventory, report: new(Report)}
 	v.assess(headers, tl)
 	p.Problems = slices.DeleteFunc(v.report.Problems, func(x Problem) bool { return len(x.UnrestorableTimes) == 0 })
-	if p.gaps = v.gaps; len(p.Problems) > 0 {
+	if p.logGaps = v.gaps; len(p.Problems) > 0 {
 		p.Latest = v.report.Restorable.End()
 	}
 	return nil
@@ -136,7 +136,7 @@ func (p *PrunePlan) selectUnneeded(headers []*archive.FullBackupHeader) {
 	}
 	// Keep the objects on both sides of a gap in the log. Without them, a restore might not notice
 	// the gap.
-	evidence := slices.DeleteFunc(p.gaps, func(gap archive.Span) bool { return !p.required.logSpans.Overlaps(gap) })
+	evidence := slices.DeleteFunc(p.logGaps, func(gap archive.Span) bool { return !p.required.logSpans.Overlaps(gap) })
 	needed := neededLogs(s.logs, archive.Union(append(evidence, p.required.logSpans...)...))
 	for i, o := range s.logs {
 		if isOld(o) && !needed[i] {

@@ -38,7 +38,7 @@ func (s *inventory) findRequirements(
 				if u.backupIndex >= 0 {
 					n.fullBackups[u.backupIndex] = true
 				}
-				log = append(log, archive.Span{From: u.watermark, End: span.End})
+				log = append(log, archive.Span{From: u.replayFrom, End: span.End})
 			}
 		}
 	}

@@ -35,7 +35,7 @@ func (s *Spool) layout(files []File) (entries []archive.Segment, body archive.Ob
 	}
 	blocks, end := &extentReader{spool: s}, int64(0)
 	for _, p := range archive.ArrangeInStripes(segments) {
-		segment := &segments[p.Segment]
+		segment := &segments[p.SegmentIndex]
 		entry := segment.Segment
 		entry.BlockCounts = [archive.NumSections]int{len(p.Blocks)}
 		entries = append(entries, entry)
@@ -44,7 +44,7 @@ func (s *Spool) layout(files []File) (entries []archive.Segment, body archive.Ob
 			body.Sizes, body.BlockContents = append(body.Sizes, size),
 				append(body.BlockContents, segment.Contents[block])
 			blocks.extents = append(blocks.extents, extent{
-				&files[p.Segment], starts[p.Segment][block], end, end + int64(size),
+				&files[p.SegmentIndex], starts[p.SegmentIndex][block], end, end + int64(size),
 			})
 			end += int64(size)
 		}

@@ -17,9 +17,9 @@ const (
 // Pack is a log object that combines consecutive log objects, so that a restore opens one object
 // instead of hundreds.
 type Pack struct {
-	Name  archive.Name
-	Log   archive.LogHeader
-	Files []File
+	Name   archive.Name
+	Header archive.LogHeader
+	Files  []File
 
 	bytes int64
 }
@@ -38,7 +38,7 @@ func (p *Packs) Add(name archive.Name, log archive.LogHeader, files []File) (don
 	// A pack keeps only the header of its last log object. After a peer fails, new headers omit the
 	// peer or record less progress for it. End the pack before such a header, to preserve the
 	// record of how far the peer had archived.
-	contiguous = contiguous && !log.RetractsMemberProgress(current.Log)
+	contiguous = contiguous && !log.RetractsMemberProgress(current.Header)
 	// A log object that records a spool overflow starts a new pack. A restore recognizes such an
 	// object by the start time in its name. That start time appears in the pack's name only if the
 	// object comes first.
@@ -53,7 +53,7 @@ func (p *Packs) Add(name archive.Name, log archive.LogHeader, files []File) (don
 	if prev := n.Name; prev.Number > 0 {
 		name.From, name.NumEarlierMerged = min(name.From, prev.From), prev.NumEarlierMerged+1
 	}
-	n.Name, n.Log, n.Files = name, log, append(n.Files, files...)
+	n.Name, n.Header, n.Files = name, log, append(n.Files, files...)
 	for _, f := range files {
 		n.bytes += f.Bytes
 	}

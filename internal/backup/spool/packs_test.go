@@ -35,7 +35,7 @@ func TestPacks(t *testing.T) {
 		last := 300 * (i + 1)
 		want := archive.Name{Kind: archive.KindLog, Process: 5, Number: uint64(last), From: boundary(600 * i),
 			End: boundary(600 * (i + 1)), NumEarlierMerged: 299}
-		if pack.Name != want || pack.Log.ArchivedUntil != want.End || len(pack.Files) != 400 ||
+		if pack.Name != want || pack.Header.ArchivedUntil != want.End || len(pack.Files) != 400 ||
 			!slices.IsSorted(numbers(pack)) {
 			t.Errorf("pack %d: %s with %d files, want %s", i, pack.Name, len(pack.Files), want)
 		}

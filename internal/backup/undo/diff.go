@@ -15,7 +15,7 @@ import (
 )
 
 // headerBytes is the size of the header of each value in collector.sorter: 1 byte for the
-// recordSource, and 4 for the number of the read attempt (see collector.attempts).
+// recordSource, and 4 for the number of the read attempt (see readAttempts).
 const headerBytes = 1 + 4
 
 // recordSource identifies the archived view (a field of backup.UndoWindow) from which a value in
@@ -63,11 +63,11 @@ func (f *keyFilter) mayContain(key []byte) bool {
 // collector gathers the archived records of the items that were written in the undo's time window.
 type collector struct {
 	*job
-	sorter *storage.Sorter
-	filter *keyFilter
-	// attempts counts how often each source was read. A damaged object restarts the read with other
+	sorter      *storage.Sorter
+	writtenKeys *keyFilter
+	// readAttempts counts how often each source was read. A damaged object restarts the read with other
 	// objects, and only the partial states of the last attempt are valid.
-	attempts [numSources]uint32
+	readAttempts [numSources]uint32
 	// commits holds the attempt IDs of the transactions that committed in the window. It may be
 	// nil.
 	commits *keyFilter
@@ -80,7 +80,7 @@ type collector struct {
 // states from before, during and after the window with an external sort in dir, so it has read the
 // whole archive before the first call.
 func (j *job) forEachWritten(ctx context.Context, dir string, visit func(*itemHistory) error) (err error) {
-	c := &collector{job: j, filter: newKeyFilter()}
+	c := &collector{job: j, writtenKeys: newKeyFilter()}
 	if c.sorter, err = storage.NewSorter(j.FS, dir); err != nil {
 		return err
 	}
@@ -117,7 +117,7 @@ func (c *collector) forEachHistory(ctx context.Context, visit func(key []byte, i
 		from, payload := recordSource(record[0]), record[headerBytes:]
 		switch {
 		case from != sourceSinceEnd:
-			if len(payload) > 0 && binary.BigEndian.Uint32(record[1:]) == c.attempts[from] {
+			if len(payload) > 0 && binary.BigEndian.Uint32(record[1:]) == c.readAttempts[from] {
 				err = parts[from].AddEncoded(c.Bucket.Policy, payload)
 			}
 		case !found[from]:
@@ -140,7 +140,7 @@ func (c *collector) forEachHistory(ctx context.Context, visit func(key []byte, i
 }
 
 func (c *collector) header(from recordSource) []byte {
-	return binary.BigEndian.AppendUint32([]byte{byte(from)}, c.attempts[from])
+	return binary.BigEndian.AppendUint32([]byte{byte(from)}, c.readAttempts[from])
 }
 
 // read calls visit concurrently for the items of a cut (an archived view of the bucket) that match
@@ -150,9 +150,9 @@ func (c *collector) read(
 	visit func(key []byte, item causal.ItemKey, s causal.State) error,
 ) error {
 	cut, err := cut.ReadWithFallback(ctx, func(cut *history.Cut) error {
-		c.attempts[from]++
+		c.readAttempts[from]++
 		return cut.ForEachItem(ctx, func(key []byte, s causal.State) error {
-			if from != sourceInWindow && !c.filter.mayContain(key) {
+			if from != sourceInWindow && !c.writtenKeys.mayContain(key) {
 				return nil
 			}
 			item, err := storage.ParseItemKey(c.Bucket.ID, key)
@@ -180,10 +180,10 @@ func (c *collector) readArchive(ctx context.Context) error {
 		if !c.rules.hasWindowWrite(s) && !backup.HasPendingWrite(s) {
 			return nil
 		}
-		c.filter.add(key)
+		c.writtenKeys.add(key)
 		return c.addIfWrittenInWindow(key, s)
 	})
-	if err != nil || !c.filter.nonEmpty.Load() {
+	if err != nil || !c.writtenKeys.nonEmpty.Load() {
 		return err
 	}
 	for from, cut := range map[recordSource]*history.Cut{sourceAtStart: c.Window.Start, sourceAtEnd: c.Window.End} {

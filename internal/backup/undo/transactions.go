@@ -51,7 +51,7 @@ func (c *collector) readCommits(ctx context.Context) error {
 func (c *collector) addCandidate(partition, sort []byte) {
 	if bytes.HasPrefix(partition, c.Prefix) {
 		token := uint64(ring.TokenOf(c.Bucket.ID, partition))
-		c.filter.add(storage.AppendRangeKey(nil, storage.Key{Token: token, Partition: partition, Sort: sort}))
+		c.writtenKeys.add(storage.AppendRangeKey(nil, storage.Key{Token: token, Partition: partition, Sort: sort}))
 	}
 }
 

@@ -19,8 +19,8 @@ type batchSizer struct {
 	minRows, maxRows int
 	// fastTime is the latency up to which a batch counts as fast, so that later batches may grow.
 	fastTime time.Duration
-	// rows is the current limit on the number of rows per batch.
-	rows atomic.Int64
+	// rowLimit is the current limit on the number of rows per batch.
+	rowLimit atomic.Int64
 }
 
 // newBatchSizer returns a sizer whose initial batch size is rows. If fixed is set, the size never
@@ -30,11 +30,11 @@ func newBatchSizer(rows int, fixed bool, timeout time.Duration) *batchSizer {
 	if fixed {
 		s.maxRows = rows
 	}
-	s.rows.Store(int64(rows))
+	s.rowLimit.Store(int64(rows))
 	return s
 }
 
-func (s *batchSizer) limit() int { return int(s.rows.Load()) }
+func (s *batchSizer) limit() int { return int(s.rowLimit.Load()) }
 
 // record adjusts the batch size after a batch of n rows took the given time, including retries. If
 // the batch was fast, the size grows to 2*n, up to maxRows. If it was very slow, the size drops
@@ -42,8 +42,8 @@ func (s *batchSizer) limit() int { return int(s.rows.Load()) }
 func (s *batchSizer) record(n int, took time.Duration) {
 	switch {
 	case took <= s.fastTime:
-		s.rows.Store(int64(min(max(2*n, s.limit()), s.maxRows)))
+		s.rowLimit.Store(int64(min(max(2*n, s.limit()), s.maxRows)))
 	case took > 4*s.fastTime:
-		s.rows.Store(int64(s.minRows))
+		s.rowLimit.Store(int64(s.minRows))
 	}
 }

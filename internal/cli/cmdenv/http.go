@@ -20,9 +20,9 @@ type HTTPClient struct {
 	scheme  string
 	token   string
 	cluster string
-	// nodesByAddr counts, for each HTTP address, the nodes that have it as a candidate (see
+	// nodeCountByAddr counts, for each HTTP address, the nodes that have it as a candidate (see
 	// httpAddrs). A count above 1 means that the address does not identify a node.
-	nodesByAddr map[string]int
+	nodeCountByAddr map[string]int
 }
 
 // NewHTTPClient returns an HTTP client for the nodes of the named cluster, with the given time limit
@@ -32,11 +32,11 @@ func (env *Env) NewHTTPClient(cluster string, nodes []client.NodeStatus, timeout
 	transport := &http.Transport{DisableKeepAlives: true, DisableCompression: true}
 	p := &HTTPClient{
 		client: &http.Client{Timeout: timeout, Transport: transport}, scheme: "http", token: env.token.Reveal(),
-		cluster: cluster, nodesByAddr: make(map[string]int),
+		cluster: cluster, nodeCountByAddr: make(map[string]int),
 	}
 	for _, n := range nodes {
 		for _, addr := range httpAddrs(n) {
-			p.nodesByAddr[addr]++
+			p.nodeCountByAddr[addr]++
 		}
 	}
 	if env.CertDir == "" {
@@ -108,7 +108,7 @@ func (p *HTTPClient) answeredBy(ctx context.Context, n client.NodeStatus, addr, 
 	// The node is too old to serve /debug/node, or the user may not read it. Trust the address if n
 	// is alive and no other node shares the address. Trust a loopback address only if n's peer
 	// address is also loopback; otherwise n may be on another machine.
-	return n.Liveness == client.Alive && p.nodesByAddr[addr] <= 1 &&
+	return n.Liveness == client.Alive && p.nodeCountByAddr[addr] <= 1 &&
 		(!nodehttp.IsLoopback(addr) || nodehttp.IsLoopback(n.PeerAddr))
 }
 

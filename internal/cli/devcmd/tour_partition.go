@@ -19,10 +19,10 @@ const (
 	tourCart, tourCartBucket       = "cart:42", "collections"
 	tourCounter, tourCounterBucket = "visits", "counters"
 
-	// tourPartition is the duration of the network partition that isolates one node. After
+	// tourPartitionDuration is the duration of the network partition that isolates one node. After
 	// requesting the partition, the tour waits tourPartitionDelay for it to take effect.
-	tourPartition      = 2 * time.Second
-	tourPartitionDelay = 400 * time.Millisecond
+	tourPartitionDuration = 2 * time.Second
+	tourPartitionDelay    = 400 * time.Millisecond
 )
 
 func (t *tour) survivePartition(ctx context.Context) error {
@@ -75,7 +75,7 @@ func (t *tour) writeOnBothSides(ctx context.Context, nodes map[string]*client.Cl
 	isolated := cartOwners[shared]
 	other := func(owners []string) string { return owners[(slices.Index(owners, isolated)+1)%len(owners)] }
 	t.narrate("The tour cuts %s off from the other nodes for %v. Clients on both sides keep writing with W = 1:\n",
-		isolated, tourPartition)
+		isolated, tourPartitionDuration)
 	err := retry(ctx, func(ctx context.Context) error {
 		// Make sure that the node knows the new buckets. It cannot learn of them once it is
 		// isolated.
@@ -84,7 +84,7 @@ func (t *tour) writeOnBothSides(ctx context.Context, nodes map[string]*client.Cl
 				return err
 			}
 		}
-		return nodes[isolated].Disturb(ctx, isolated, client.Isolate, tourPartition)
+		return nodes[isolated].Disturb(ctx, isolated, client.Isolate, tourPartitionDuration)
 	})
 	if err != nil {
 		return err

@@ -73,18 +73,18 @@ fields. A field keeps the newest of any concurrent values.` + collectionBucketHe
 	return cmd
 }
 
-// collectionWrite identifies an operation that changes a set or map.
-type collectionWrite int
+// collectionWriteKind identifies an operation that changes a set or map.
+type collectionWriteKind int
 
 const (
-	addElements collectionWrite = iota
+	addElements collectionWriteKind = iota
 	removeElements
 	setField
 )
 
 // collectionWriteCommand turns cmd into a command that changes a set or map, by adding flags and a
 // RunE function. It returns cmd.
-func collectionWriteCommand(env *cmdenv.Env, kind collectionWrite, cmd *cobra.Command) *cobra.Command {
+func collectionWriteCommand(env *cmdenv.Env, kind collectionWriteKind, cmd *cobra.Command) *cobra.Command {
 	f := requestFlags{env: env}
 	cmd.RunE = func(cmd *cobra.Command, args []string) error {
 		key, err := f.key(args[0])
@@ -162,7 +162,7 @@ func (c collectionCall) collection() client.Collection {
 	return c.client.Collection(c.bucket, string(c.key.Partition))
 }
 
-func (c collectionCall) write(ctx context.Context, kind collectionWrite, value []byte) (err error) {
+func (c collectionCall) write(ctx context.Context, kind collectionWriteKind, value []byte) (err error) {
 	var written *client.Written
 	name, verb := humanize.Printable(c.key.Sort), " stored"
 	if kind == removeElements {

@@ -18,8 +18,8 @@ type requestFlags struct {
 	env     *cmdenv.Env
 	bucket  string
 	sortKey string
-	// context is the value of --context: an encoded causal context from an earlier read.
-	context string
+	// causalContext is the value of --context: an encoded causal context from an earlier read.
+	causalContext string
 	cmdflag.Consistency
 	ttl       cmdflag.TTL
 	keepTTL   bool
@@ -48,7 +48,7 @@ func (f *requestFlags) addTTLFlags(cmd *cobra.Command) {
 
 // addContextFlag adds --context.
 func (f *requestFlags) addContextFlag(cmd *cobra.Command) {
-	cmd.Flags().StringVar(&f.context, "context", "",
+	cmd.Flags().StringVar(&f.causalContext, "context", "",
 		"causal context from an earlier read; replace only the item versions that the read returned")
 	cmd.PreRunE = func(*cobra.Command, []string) error { // validate before reading input, which can be slow
 		_, err := f.options()
@@ -111,7 +111,7 @@ func (f *requestFlags) options() ([]client.CallOption, error) {
 		return nil, err
 	}
 	var causalContext client.Context
-	if err := cmdflag.ParseIfSet(&causalContext, "--context", f.context, client.ParseContext); err != nil {
+	if err := cmdflag.ParseIfSet(&causalContext, "--context", f.causalContext, client.ParseContext); err != nil {
 		return nil, err
 	}
 	opts = append(opts, client.WithContext(causalContext))

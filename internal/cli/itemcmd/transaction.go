@@ -143,7 +143,7 @@ func parseFile[T any](env *cmdenv.Env, name string, parse func([]byte) (T, error
 		defer func() { _ = file.Close() }() // the file is only read
 		in, source = file, name
 	}
-	text, err := rows.Text(in)
+	text, err := rows.NewTextReader(in)
 	if err != nil {
 		return none, cmdenv.Usagef("%s: %w", source, err)
 	}

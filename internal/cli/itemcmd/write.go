@@ -134,7 +134,7 @@ affected. In a linearizable bucket, the --if-* flags make the delete conditional
   starling delete -b readings sensor-7 --sort 2026-01-31T12:00:00Z -w all`,
 		Args: cobra.MinimumNArgs(1),
 		RunE: func(cmd *cobra.Command, args []string) error {
-			if len(args) > 1 && f.context != "" {
+			if len(args) > 1 && f.causalContext != "" {
 				return cmdenv.Usagef("--context applies to a single item: delete the items one at a time")
 			}
 			keys, err := f.keys(args)

@@ -41,7 +41,7 @@ type Budget struct {
 	sessionSem     chan struct{} // held while an anti-entropy session runs
 	throttledNanos atomic.Int64  // total time that sessions waited in Yield
 
-	latencyCounts [numBuckets]atomic.Uint32 // client latency histogram since the last tick
+	latencyCounts [numLatencyBuckets]atomic.Uint32 // client latency histogram since the last tick
 	// repairRan is set if repair work ran, for this node or a peer, since the last call to tick.
 	// peerClientsSlow is set if a peer reported that repair is slowing down its clients.
 	repairRan, peerClientsSlow atomic.Bool
@@ -58,7 +58,7 @@ type Budget struct {
 	throttle throttle
 	// These fields accumulate the next client latency sample for throttle: a histogram, the number
 	// of ticks so far, and whether repair ran during those ticks.
-	sampleCounts      [numBuckets]uint32
+	sampleCounts      [numLatencyBuckets]uint32
 	sampleAgeTicks    int
 	repairRanInSample bool
 }

@@ -23,8 +23,8 @@ const (
 	// into four equal buckets, so a percentile is off by at most 25%.
 	subBucketBits = 2
 	subBuckets    = 1 << subBucketBits
-	// numBuckets covers latencies up to 2^35 microseconds, or about 9.5 hours.
-	numBuckets = 34 * subBuckets
+	// numLatencyBuckets covers latencies up to 2^35 microseconds, or about 9.5 hours.
+	numLatencyBuckets = 34 * subBuckets
 )
 
 // latencyBucket returns the histogram bucket for a latency.
@@ -34,7 +34,7 @@ func latencyBucket(latency time.Duration) int {
 		return int(us)
 	}
 	exponent := bits.Len64(us) - 1 - subBucketBits
-	return min((exponent+1)<<subBucketBits+int(us>>exponent)&(subBuckets-1), numBuckets-1)
+	return min((exponent+1)<<subBucketBits+int(us>>exponent)&(subBuckets-1), numLatencyBuckets-1)
 }
 
 // bucketUpperBound returns the exclusive upper bound of a histogram bucket.
@@ -100,13 +100,13 @@ func (b *Budget) tick() {
 		return
 	}
 	s := sample{requests: total, repairIdle: !b.repairRanInSample, peerClientsSlow: remoteSlow}
-	for i, tail := numBuckets-1, total/100; i >= 0; i-- {
+	for i, tail := numLatencyBuckets-1, total/100; i >= 0; i-- {
 		if tail -= int(b.sampleCounts[i]); tail < 0 {
 			s.p99 = bucketUpperBound(i)
 			break
 		}
 	}
-	b.sampleCounts, b.sampleAgeTicks, b.repairRanInSample = [numBuckets]uint32{}, 0, false
+	b.sampleCounts, b.sampleAgeTicks, b.repairRanInSample = [numLatencyBuckets]uint32{}, 0, false
 	b.clientsSlow.Store(b.throttle.observe(s))
 	if b.throttle.rate >= b.throttle.maxRate {
 		b.adaptiveLimiter.SetLimit(rate.Inf)

@@ -23,7 +23,7 @@ func TestLatencyBuckets(t *testing.T) {
 		last = slot
 	}
 	for _, took := range []time.Duration{-time.Second, 1000 * time.Hour} {
-		if slot := latencyBucket(took); slot < 0 || slot >= numBuckets {
+		if slot := latencyBucket(took); slot < 0 || slot >= numLatencyBuckets {
 			t.Errorf("%v is counted in slot %d", took, slot)
 		}
 	}
