@@ -89,7 +89,7 @@ func (m *capacityMeter) addWrite(t *tableInfo, c itemChange) {
 
 func indexWriteUnits(t *tableInfo, ix *table.Index, c itemChange) float64 {
 	entry := func(item attr.Item) (attr.Item, float64) {
-		if !ix.Key.IsPresent(item) {
+		if !ix.Contains(item) {
 			return nil, 0
 		}
 		item = t.Project(ix, item)

@@ -208,7 +208,7 @@ func (p *page) fetchedAttributes(item attr.Item) attr.Item {
 // evaluate adds an item to the response if it passes the filter, and reports whether the page has room
 // for more. An item counts toward the page's limits even if the filter rejects it.
 func (p *page) evaluate(item attr.Item) bool {
-	if p.index != nil && !p.index.Key.IsPresent(item) {
+	if p.index != nil && !p.index.Contains(item) {
 		return true
 	}
 	item = p.fetchedAttributes(item)

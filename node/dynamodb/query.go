@@ -114,7 +114,21 @@ func (p *page) fillFromIndex(ctx context.Context, bounds client.IndexRange) (any
 		}
 		bounds.Resume = token
 	}
-	return p.fill(ctx, p.client.Indexes(p.table.Name).Query(ctx, p.index.Name, bounds), nil)
+	return p.fill(ctx, p.readIndex(ctx, bounds), nil)
+}
+
+// readIndex reads a native index in batches of bounds.Limit items. One batch may not fill the page,
+// because the native index also has items whose index key is invalid in DynamoDB.
+func (p *page) readIndex(ctx context.Context, bounds client.IndexRange) nativePages {
+	return func(yield func(client.Page, error) bool) {
+		for {
+			for native, err := range p.client.Indexes(p.table.Name).Query(ctx, p.index.Name, bounds) {
+				if bounds.Resume = native.Resume; !yield(native, err) || len(native.Resume) == 0 {
+					return
+				}
+			}
+		}
+	}
 }
 
 // localEntry is an item together with its sort key in a local index.
@@ -139,7 +153,7 @@ func (q *queryPage) sortPartition(ctx context.Context) (sorted client.Page, _ er
 	var entries []localEntry
 	name, start := q.index.Key.Sort[0].Name, q.in.ExclusiveStartKey
 	collect := func(stored client.Item, item attr.Item) bool {
-		if !q.index.Key.IsPresent(item) || !q.keyCondition.Matches(item) {
+		if !q.index.Contains(item) || !q.keyCondition.Matches(item) {
 			return true
 		}
 		if item = q.fetchedAttributes(item); !q.fetchesWholeItems { // drop the attributes that do not count toward the page's size

@@ -89,8 +89,7 @@ func (k Key) checkComplete(item attr.Item) error {
 	return k.CheckValues(item)
 }
 
-// IsPresent reports whether item has every key attribute, with the right type. An index contains
-// exactly the items in which its key is present.
+// IsPresent reports whether item has every key attribute, with the right type.
 func (k Key) IsPresent(item attr.Item) bool {
 	isMissing := func(a Attribute) bool { return item[a.Name].Type != a.Type }
 	return !slices.ContainsFunc(k.Partition, isMissing) && !slices.ContainsFunc(k.Sort, isMissing)
