@@ -88,7 +88,10 @@ func (r *Range) narrowToPrefix() {
 	if bytes.Compare(r.From, r.Prefix) < 0 {
 		r.From = r.Prefix
 	}
-	next := bytes.TrimRight(r.Prefix, "\xff")
+	next := r.Prefix
+	for len(next) > 0 && next[len(next)-1] == 0xff { // bytes.TrimRight would trim any invalid UTF-8
+		next = next[:len(next)-1]
+	}
 	if len(next) == 0 {
 		return // no sort key follows the prefix
 	}
