@@ -36,6 +36,9 @@ type BucketResolver struct {
 	refreshSem       chan struct{} // held during a refresh and the pause before it
 	lastRefreshStart time.Duration // monotonic start time of the last refresh; guarded by refreshSem
 	lastRefreshOK    bool          // that refresh reached a majority; guarded by refreshSem
+	// lastRefreshCanceled is true if the last refresh failed after its caller's context ended. Other
+	// callers must not share that failure. It is guarded by refreshSem.
+	lastRefreshCanceled bool
 }
 
 // NewBucketResolver returns a BucketResolver that refreshes the metadata through peers.
@@ -89,7 +92,7 @@ func (c *BucketResolver) RefreshCoalesced(ctx context.Context) bool {
 		return false
 	}
 	defer release()
-	if c.lastRefreshStart > calledAt {
+	if c.lastRefreshStart > calledAt && !c.lastRefreshCanceled {
 		return c.lastRefreshOK
 	}
 	pause := c.lastRefreshStart + minBucketRefreshInterval - c.view.monotonicNow()
@@ -98,6 +101,7 @@ func (c *BucketResolver) RefreshCoalesced(ctx context.Context) bool {
 	}
 	c.lastRefreshStart = c.view.monotonicNow()
 	c.lastRefreshOK = c.RefreshMetadata(ctx)
+	c.lastRefreshCanceled = !c.lastRefreshOK && ctx.Err() != nil
 	return c.lastRefreshOK
 }
 
