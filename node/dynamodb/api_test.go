@@ -78,8 +78,13 @@ func testTables(c caller) {
 	c.at(2).do("DeleteTable", "%s", t).fails(validationError)
 	c.do("UpdateTable", t+`,"DeletionProtectionEnabled":false,"GlobalSecondaryIndexUpdates":[{"Delete":{"IndexName":"byN"}}]`).ok()
 	c.at(1).do("DescribeTable", "%s", t).ok("Table.GlobalSecondaryIndexes=", "Table.AttributeDefinitions.#=1")
+	stale := target{c.api.localTable("a-table"), client.NewKey("a", "")}
 	c.at(2).do("DeleteTable", "%s", t).ok()
 	c.do("DescribeTable", "%s", t).fails(resourceNotFound)
+	c.createTable("a-table")
+	if err := c.api.store(c.Context(), stale, nil); !hasType(err, resourceNotFound) {
+		c.Errorf("a write to a table that has been replaced returned %v", err)
+	}
 }
 
 // UpdateTable adds an index in several steps, between which it can fail or race with another change.
@@ -137,6 +142,16 @@ func testTransactions(c caller) {
 		fails(transactionCanceled, "CancellationReasons.0.Code=None", "CancellationReasons.1.Code=ConditionalCheckFailed")
 	c.do("TransactGetItems", `"TransactItems":[{"Get":{%s,%s}},{"Get":{%[1]s,"Key":{"k":{"S":"c"}}}}]`, t, keyA).
 		ok("Responses.0.Item.n.N=1", "Responses.1={}")
+
+	c.intercept(func(request any, send func() error) error {
+		if _, ok := request.(*pb.TransactGetRequest); ok {
+			return &rpcerr.Fault{Code: codes.Aborted, Reason: pb.Reason_REASON_TRANSACTION_CONFLICT}
+		}
+		return send()
+	})
+	c.do("TransactWriteItems", items, `"k":{"S":"b"},"x":{"N":"1"}`, "first").ok()
+	c.do("TransactWriteItems", items, `"k":{"S":"c"}`, "third").
+		fails(transactionCanceled, "CancellationReasons.0.Code=TransactionConflict")
 }
 
 func testInvalidRequests(c caller) {
@@ -210,7 +225,7 @@ func testTTL(c caller) {
 	c.do("GetItem", "%s,%s", t, keyA).ok("Item=")
 
 	restored := *c.api.localTable("expiring").bucket
-	if restored.Name = "copy"; newTableInfo(&restored).TTLAttribute != "" {
+	if restored.ID++; newTableInfo(&restored).TTLAttribute != "" {
 		c.Error("a restored copy has TTL enabled")
 	}
 	c.do("UpdateTimeToLive", setTTL, t, false).ok()

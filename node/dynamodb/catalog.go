@@ -38,9 +38,13 @@ func newTableInfo(b *metadata.Bucket) *tableInfo {
 	if err != nil || b.Policy != causal.Linear || checkName(b.Name) != nil {
 		return nil
 	}
-	// As in DynamoDB, a restored copy does not inherit these settings. TTL would delete the restored items.
+	// As in DynamoDB, a restored copy does not inherit the following settings. TTL is disabled even if
+	// the copy has the original's name, because it would delete the restored items.
 	if s.Name != b.Name {
-		s.Name, s.TTLAttribute, s.Tags, s.DeletionProtection = b.Name, "", nil, false
+		s.Name, s.Tags, s.DeletionProtection = b.Name, nil, false
+	}
+	if s.TTLBucketID != b.ID {
+		s.TTLAttribute = ""
 	}
 	// An index exists only while the bucket has its native index. Creating or dropping the native
 	// index is therefore the commit point of an UpdateTable request that adds or deletes an index.

@@ -9,6 +9,7 @@ import (
 
 	"github.com/starling-db/starling/client"
 	"github.com/starling-db/starling/node/dynamodb/attr"
+	"github.com/starling-db/starling/node/transaction"
 )
 
 // cancellationReason is the outcome of one action of a canceled transaction.
@@ -180,6 +181,9 @@ func (r *request) transactWriteItems(ctx context.Context, in *transactWriteItems
 		}
 		return planTransaction(writes, snapshot, changes)
 	})
+	if in.ClientRequestToken != nil && hasType(err, transactionConflict) {
+		commit, err = r.findEarlierCommit(ctx, tx, err)
+	}
 	if err != nil {
 		return nil, transactionError(err, len(writes))
 	}
@@ -195,11 +199,27 @@ func (r *request) transactWriteItems(ctx context.Context, in *transactWriteItems
 	return meter.addTo(object{}), nil
 }
 
+// findEarlierCommit returns conflict only if the transaction's token has not committed. An SDK resends
+// a request whose response was lost, and reporting that request as canceled would invite a duplicate.
+func (r *request) findEarlierCommit(ctx context.Context, tx client.Transactions, conflict error) (*client.Commit, error) {
+	// The conflict may have used up the request's deadline.
+	switch committed, err := tx.Committed(context.WithoutCancel(ctx), client.Timeout(r.node.Config.RequestTimeout)); {
+	case committed:
+		return &client.Commit{Repeated: true}, nil
+	case err == nil:
+		return nil, conflict
+	case hasType(err, transactionConflict):
+		return nil, unavailablef("another request with this ClientRequestToken is in progress")
+	default:
+		return nil, err
+	}
+}
+
 // planTransaction applies each write to its item in the snapshot, records the result in changes, and
 // returns the native actions that store the results.
 func planTransaction(writes []*itemWrite, snapshot []*client.Result, changes []itemChange) ([]client.Action, error) {
 	var actions []client.Action
-	errs := make([]error, len(writes))
+	errs, size := make([]error, len(writes)), 0
 	for i, w := range writes {
 		c := &changes[i]
 		if c.before, errs[i] = w.table.decodeItem(w.key, snapshot[i].Versions); errs[i] == nil {
@@ -212,7 +232,11 @@ func planTransaction(writes []*itemWrite, snapshot []*client.Result, changes []i
 		case w.kind == kindDelete:
 			actions = append(actions, w.ref().Delete())
 		default:
-			actions = append(actions, w.ref().Put(c.after.Encode()))
+			value := c.after.Encode()
+			if size += len(value); size > transaction.MaxBytes { // a short expression can produce a large item
+				return nil, invalidf("the items of the transaction exceed %d bytes of JSON", transaction.MaxBytes)
+			}
+			actions = append(actions, w.ref().Put(value))
 		}
 	}
 	if len(actions) < len(writes) {

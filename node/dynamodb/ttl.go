@@ -23,6 +23,8 @@ const (
 	leaseBucket = "dynamodb:leases"
 	// ttlPollInterval is the interval at which a node looks for tables to sweep.
 	ttlPollInterval = 2 * time.Second
+	// sweepRetryDelay is the pause after a failure.
+	sweepRetryDelay = 10 * time.Second
 	// sweepBatchItems is the number of items that a sweep reads from one table before it moves on.
 	sweepBatchItems = 1000
 	// sweepConcurrency limits the deletes in flight.
@@ -56,20 +58,21 @@ type updateTimeToLiveInput struct {
 }
 
 func (r *request) updateTimeToLive(ctx context.Context, in *updateTimeToLiveInput) (any, error) {
-	spec := in.TimeToLiveSpecification
+	spec, wanted, attempts := in.TimeToLiveSpecification, "", 0
+	if *spec.Enabled {
+		wanted = spec.AttributeName
+	}
 	_, err := r.alterSchema(ctx, in.TableName, func(t *tableInfo) error {
-		switch {
-		case t.TTLAttribute == "" && *spec.Enabled:
-			t.TTLAttribute = spec.AttributeName
-		case t.TTLAttribute == "":
-			return invalidf("TimeToLive is already disabled")
-		case t.TTLAttribute != spec.AttributeName:
+		switch attempts++; {
+		case t.TTLAttribute != "" && t.TTLAttribute != spec.AttributeName:
 			return invalidf("TimeToLive is active on a different AttributeName: %q", t.TTLAttribute)
-		case *spec.Enabled:
+		case attempts > 1: // an earlier attempt of this request may have made the change
+		case t.TTLAttribute == wanted && *spec.Enabled:
 			return invalidf("TimeToLive is already enabled")
-		default:
-			t.TTLAttribute = ""
+		case t.TTLAttribute == wanted:
+			return invalidf("TimeToLive is already disabled")
 		}
+		t.TTLAttribute, t.TTLBucketID = wanted, t.bucket.ID
 		return nil
 	})
 	return object{"TimeToLiveSpecification": spec}, err
@@ -96,6 +99,7 @@ func (a *api) Run(ctx context.Context) {
 		held, err := lease.Acquire(ctx, a.client, "ttl", lease.Bucket(leaseBucket), lease.Label(a.node.Config.Name))
 		if err != nil {
 			a.logSweepError(ctx, leaseBucket, err)
+			workers.Sleep(ctx, sweepRetryDelay)
 			continue
 		}
 		sweepCtx, cancel := context.WithCancel(ctx)
@@ -112,11 +116,9 @@ func (a *api) tablesWithTTL() []*tableInfo {
 		func(t *tableInfo) bool { return t.TTLAttribute == "" || t.bucket.Restore != nil })
 }
 
-// logSweepError logs err and pauses, so that a lasting failure does not flood the log.
 func (a *api) logSweepError(ctx context.Context, bucket string, err error) {
 	if ctx.Err() == nil && !errors.Is(err, client.ErrUnknownBucket) {
 		a.node.Log.Warn("failed to delete expired DynamoDB items; will retry", "bucket", bucket, "error", err)
-		workers.Sleep(ctx, 5*ttlPollInterval)
 	}
 }
 
@@ -124,7 +126,13 @@ func (a *api) logSweepError(ctx context.Context, bucket string, err error) {
 type sweepProgress struct {
 	resume    []byte        // the scan's resume token
 	elapsed   time.Duration // the time spent on the pass, excluding pauses
-	notBefore time.Time     // the earliest start of the pass
+	notBefore time.Time     // the earliest time at which to sweep the next batch
+}
+
+// randomScanStart returns the position at which a sweep starts on a new lease holder or after a failure.
+// With a fixed position, frequent restarts or one unavailable key range would starve the rest of the table.
+func randomScanStart(t *tableInfo) []byte {
+	return kv.ScanTokenAt(t.bucket.ID, ring.Token(rand.Uint64()))
 }
 
 // sweepTables sweeps the tables round-robin until ctx is canceled or no table has TTL enabled.
@@ -135,11 +143,11 @@ func (a *api) sweepTables(ctx context.Context) {
 		progress = map[uint64]*sweepProgress{}
 		for _, t := range tables {
 			p := previous[t.bucket.ID]
-			if p == nil { // start at random, so that frequent changes of the lease holder starve no key range
-				p = &sweepProgress{resume: kv.ScanTokenAt(t.bucket.ID, ring.Token(rand.Uint64()))}
+			if p == nil {
+				p = &sweepProgress{resume: randomScanStart(t)}
 			}
 			if progress[t.bucket.ID] = p; !time.Now().Before(p.notBefore) {
-				a.advanceSweep(ctx, t.Name, p)
+				a.advanceSweep(ctx, t, p)
 				idle = false
 			}
 		}
@@ -150,15 +158,16 @@ func (a *api) sweepTables(ctx context.Context) {
 }
 
 // advanceSweep sweeps the next batch of a table's items and then pauses.
-func (a *api) advanceSweep(ctx context.Context, tableName string, p *sweepProgress) {
+func (a *api) advanceSweep(ctx context.Context, t *tableInfo, p *sweepProgress) {
 	start, numItems := time.Now(), 0
-	for native, err := range a.client.Scan(ctx, tableName, client.ScanOptions{Resume: p.resume, Limit: sweepBatchItems}) {
+	for native, err := range a.client.Scan(ctx, t.Name, client.ScanOptions{Resume: p.resume, Limit: sweepBatchItems}) {
 		if err == nil {
 			p.resume, numItems = native.Resume, numItems+len(native.Items)
-			err = a.deleteExpired(ctx, tableName, native.Items)
+			err = a.deleteExpired(ctx, t.Name, native.Items)
 		}
 		if err != nil {
-			a.logSweepError(ctx, tableName, err)
+			a.logSweepError(ctx, t.Name, err)
+			p.resume, p.notBefore = randomScanStart(t), time.Now().Add(sweepRetryDelay)
 			return
 		}
 	}
@@ -185,7 +194,7 @@ func (a *api) deleteExpired(ctx context.Context, tableName string, items []clien
 		errs := make([]error, len(chunk))
 		workers.ParallelFor(len(chunk), func(i int) {
 			_, err := a.client.Delete(ctx, tableName, chunk[i].Key, client.IfVersion(chunk[i].Versions[0].Dot))
-			if !errors.Is(err, client.ErrPrecondition) {
+			if !errors.Is(err, client.ErrPrecondition) && !errors.Is(err, client.ErrTransactionConflict) {
 				errs[i] = err
 			}
 		})

@@ -139,6 +139,10 @@ func (r *request) authorizeWrite(ctx context.Context, w *itemWrite) error {
 
 // store writes item, or deletes the target if item is nil.
 func (a *api) store(ctx context.Context, t target, item attr.Item, opts ...client.CallOption) (err error) {
+	// Native calls identify a bucket by name, and a new table with that name may have other key attributes.
+	if b, ok := a.node.Metadata().Bucket(t.table.Name); !ok || b.ID != t.table.bucket.ID {
+		return errorf(resourceNotFound, "table %s was deleted during the request", t.table.Name)
+	}
 	if item == nil {
 		_, err = a.client.Delete(ctx, t.table.Name, t.key, opts...)
 	} else {

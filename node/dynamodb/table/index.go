@@ -74,7 +74,9 @@ func (ix *Index) Fields() (fields []client.IndexField) {
 
 // Contains reports whether item, which may be nil, has a valid key in the index. An item that is older
 // than the index can have an invalid key, such as an empty string.
-func (ix *Index) Contains(item attr.Item) bool { return ix.Key.IsPresent(item) && ix.checkValues(item) == nil }
+func (ix *Index) Contains(item attr.Item) bool {
+	return ix.Key.IsPresent(item) && ix.checkValues(item) == nil
+}
 
 func (ix *Index) checkValues(item attr.Item) error {
 	if err := ix.Key.CheckValues(item); err != nil || ix.fitsNativeIndex(item) {

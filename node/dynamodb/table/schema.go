@@ -24,7 +24,9 @@ type Schema struct {
 	Key      Key
 	Indexes  []Index `json:",omitempty"`
 	// TTLAttribute names the attribute that holds an item's expiry time. It is empty if TTL is disabled.
-	TTLAttribute       string            `json:",omitempty"`
+	TTLAttribute string `json:",omitempty"`
+	// TTLBucketID is the bucket in which TTL was enabled. TTL does not apply to a restored copy.
+	TTLBucketID        uint64            `json:",omitempty"`
 	Tags               map[string]string `json:",omitempty"`
 	DeletionProtection bool              `json:",omitempty"`
 
