@@ -38,7 +38,20 @@ func build(path string) error {
 	if err := StatSources(); err != nil {
 		return fmt.Errorf("build the server: %w", err)
 	}
-	return Build("", "cmd/starling", path)
+	root, err := moduleDir()
+	if err != nil {
+		return err
+	}
+	return Build(root, "cmd/starling", path)
+}
+
+// moduleDir returns the root of the server's module, even if the test belongs to a nested module.
+func moduleDir() (string, error) {
+	out, err := exec.Command("go", "list", "-m", "-f", "{{.Dir}}", "github.com/starling-db/starling").Output()
+	if err != nil {
+		return "", fmt.Errorf("find the module: %w", err)
+	}
+	return strings.TrimSpace(string(out)), nil
 }
 
 // Build builds a command of this module and writes the binary to path. It uses the sources in dir,
@@ -61,11 +74,10 @@ func Build(dir, command, path string) error {
 // invalidates cached test results. The go command tracks the files that a test accesses, but not
 // those that a child build reads.
 func StatSources() error {
-	out, err := exec.Command("go", "list", "-m", "-f", "{{.Dir}}").Output()
+	root, err := moduleDir()
 	if err != nil {
-		return fmt.Errorf("find the module: %w", err)
+		return err
 	}
-	root := strings.TrimSpace(string(out))
 	return filepath.WalkDir(root, func(path string, d fs.DirEntry, err error) error {
 		dir := filepath.Dir(path)
 		if err == nil && (filepath.Ext(path) == ".go" || dir == filepath.Join(root, "deploy") || dir == filepath.Join(root, "scripts")) {

@@ -42,6 +42,22 @@ func New(t testing.TB, o Options) *Cluster {
 	return c
 }
 
+// StartWithAPI is like New, but gives every node an API listener and returns their addresses. It does
+// not wait until the nodes are ready, because WaitReady cannot connect to nodes that require TLS.
+func StartWithAPI(t testing.TB, o Options) (*Cluster, []string) {
+	t.Helper()
+	c := prepare(t, o)
+	addrs, err := spawn.FreeAddrs(c.Size())
+	if err != nil {
+		t.Fatal(err)
+	}
+	for i, n := range c.Servers {
+		n.Args = append(n.Args, "--api-addr", addrs[i])
+	}
+	c.Restart(c.All()...)
+	return c, addrs
+}
+
 // prepare is like New but does not start the nodes.
 func prepare(t testing.TB, o Options) *Cluster {
 	t.Helper()
