@@ -65,7 +65,7 @@ func TestSteps(t *testing.T) {
 			"-run CI ./test/compat", "-run CI ./test/sim -seeds 12", "-cpu 1 -skip", "-cpu 1 -run ^$",
 		}},
 		{[]string{"scripts/test", "--rest"}, []string{
-			"list rest", "-run Rest ./node", "./test/sim -first 13", "-C deploy/check",
+			"list rest", "-run Rest ./node", "./test/sim -first 13", "-C deploy/check", "-C test/dynamodb",
 			"-cpu 1 -run ^Test", "-cpu 1 ./ring", "--duration 2m --purge --target processes",
 		}},
 	}

@@ -1,5 +1,5 @@
-// Command crossvet type-checks and vets the code that go vet ./... does not see: the module
-// deploy/check and the files for other platforms. It fails if any Go file remains unchecked. Run it
+// Command crossvet type-checks and vets the code that go vet ./... does not see: the nested
+// modules and the files for other platforms. It fails if any Go file remains unchecked. Run it
 // in the root of the repository.
 //
 // go vet would first compile every dependency for each platform, including Helm and the Kubernetes
@@ -39,6 +39,7 @@ var targets = []target{
 	{".", "windows", "amd64", false},
 	{".", "linux", "386", false},
 	{"deploy/check", "linux", "amd64", true},
+	{"test/dynamodb", "linux", "amd64", true},
 }
 
 // analyzers are those of go vet. The suite in x/tools is newer, and has two more.

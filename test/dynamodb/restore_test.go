@@ -1,0 +1,79 @@
+//go:build unix
+
+package dynamodb
+
+import (
+	"fmt"
+	"path/filepath"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/aws/aws-sdk-go-v2/aws"
+	"github.com/aws/aws-sdk-go-v2/service/dynamodb"
+)
+
+func TestPointInTimeRestore(t *testing.T) {
+	archive, key := t.TempDir(), filepath.Join(t.TempDir(), "key")
+	starling(t, "backup", "init", archive, "--key", key)
+	c := startCluster(t, "--archive", archive, "--archive-key", key)
+	c.cli(t, "backup enable")
+	run(t, c.db, `use source
+CreateTable BillingMode: PAY_PER_REQUEST, {{attrs "pk:S g:N"}}, {{key "pk"}},
+  GlobalSecondaryIndexes: [{IndexName: global, {{key "g"}}, Projection: {ProjectionType: ALL}}],
+  Tags: [{Key: a, Value: b}], DeletionProtectionEnabled: true -> ok
+UpdateTimeToLive TimeToLiveSpecification: {Enabled: true, AttributeName: expires} -> ok
+await UpdateContinuousBackups PointInTimeRecoverySpecification: {PointInTimeRecoveryEnabled: true}
+  -> ContinuousBackupsDescription: {PointInTimeRecoveryDescription: {PointInTimeRecoveryStatus: ENABLED}}
+TransactWriteItems TransactItems: [{Put: {Item: {pk: a, g: 1}}}, {Put: {Item: {pk: b}}}] -> ok`)
+	before := c.awaitRestorable(t, "source")
+	run(t, c.db, `use source
+PutItem Item: {pk: a, g: 2} -> ok
+DeleteItem Key: {pk: b} -> ok`)
+	c.awaitRestorable(t, "source")
+
+	run(t, c.db, strings.ReplaceAll(`use earlier
+RestoreTableToPointInTime SourceTableName: source, TargetTableName: earlier, RestoreDateTime: BEFORE,
+| SourceTableName: ~ -> invalid
+| SourceTableName: unknown -> TableNotFoundException
+| TargetTableName: a -> invalid
+| TargetTableName: source -> TableAlreadyExistsException
+| TargetTableName: default -> TableAlreadyExistsException
+| UseLatestRestorableTime: true -> invalid
+| RestoreDateTime: ~ -> invalid
+| RestoreDateTime: 2001-01-01 -> InvalidRestoreTimeException
+| RestoreDateTime: 2101-01-01 -> InvalidRestoreTimeException
+| -> TableDescription: {TableName: earlier, RestoreSummary: {SourceTableArn: !contains table/source}}
+| TargetTableName: latest, RestoreDateTime: ~, UseLatestRestorableTime: true -> ok
+await DescribeTable -> Table: {TableStatus: ACTIVE, GlobalSecondaryIndexes: [{IndexStatus: ACTIVE}]}
+Scan -> Items: !unordered [{pk: a, g: 1}, {pk: b}]
+Scan IndexName: global -> Items: [{pk: a, g: 1}]
+UpdateItem Key: {pk: a}, UpdateExpression: "SET g = g + g", ReturnValues: ALL_NEW -> Attributes: {pk: a, g: 2}
+await DescribeTable TableName: latest -> Table: {TableStatus: ACTIVE}
+Scan TableName: latest -> Items: [{pk: a, g: 2}]
+
+# A restored table has no TTL, tags or deletion protection.
+DescribeTimeToLive -> TimeToLiveDescription: {TimeToLiveStatus: DISABLED}
+ListTagsOfResource -> Tags: []
+DeleteTable -> ok`, "BEFORE", before.Format(time.RFC3339Nano)))
+}
+
+// awaitRestorable waits until every node reports a restorable time after all previous writes, and
+// returns such a time.
+func (c *cluster) awaitRestorable(t *testing.T, table string) (latest time.Time) {
+	now, in := time.Now(), &dynamodb.DescribeContinuousBackupsInput{TableName: &table}
+	must(t, poll(func() error {
+		for range c.endpoints {
+			out, err := c.db.DescribeContinuousBackups(t.Context(), in)
+			if err != nil {
+				return err
+			}
+			recovery := out.ContinuousBackupsDescription.PointInTimeRecoveryDescription
+			if latest = aws.ToTime(recovery.LatestRestorableDateTime); !latest.After(now) {
+				return fmt.Errorf("the latest restorable time is %v, want one after %v", latest, now)
+			}
+		}
+		return nil
+	}))
+	return latest
+}
