@@ -182,6 +182,9 @@ func drive(b *testing.B, callers int, call benchCall) int {
 
 // interleave measures n variants benchRuns times in rotating order, and returns their medians.
 func interleave(b *testing.B, n int, measure func(variant int) float64) []float64 {
+	for variant := range n {
+		measure(variant) // warms up connections and adaptive concurrency limits
+	}
 	results := make([][]float64, n)
 	for run := range benchRuns {
 		for i := range n {
