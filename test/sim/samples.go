@@ -36,6 +36,7 @@ func (r *run) sampleLoop(ctx context.Context) {
 
 // sampleIdle records the goroutine count and resource usage of the idle cluster.
 func (r *run) sampleIdle() {
+	time.Sleep(quiescePeriod) // the cluster is not idle directly after the final checks
 	r.samples = append(r.samples, history.Sample{At: r.trace.at(), Goroutines: goroutines()})
 	ctx, cancel := context.WithTimeout(context.Background(), 5*time.Second)
 	defer cancel()

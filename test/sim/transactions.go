@@ -111,7 +111,6 @@ func (r *run) inspectTransactions() (all transactions.Inspection, failure error)
 
 // checkTransactions checks recovery, the history and a restore, and closes the workload's clients.
 func (r *run) checkTransactions() {
-	defer time.Sleep(quiescePeriod) // lets idle workers exit before goroutines are counted
 	defer r.transactions.Close()
 	if r.in.disksLost > (transactions.Replicas-1)/2 {
 		r.result.Stats.Transactions.Unchecked++
