@@ -14,6 +14,7 @@ func TestForms(t *testing.T) {
 		"client.RingDescription.History", "client.RingChange.Gone", "render.KeyLocation.Location",
 		"render.WriteResult.Dot", "render.WriteResult.Written", "render.CounterResult.WriteResult",
 		"render.Failure.Error",
+		"client.Bucket.Indexes", // shown by index list
 	}
 	for of, form := range jsonFieldsByType {
 		found := map[string]bool{}
