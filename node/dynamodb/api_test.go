@@ -33,7 +33,7 @@ var (
 
 func testItems(c caller) {
 	t := c.createTable("items")
-	c.do("PutItem", t+`,"Item":{"n":{"N":"01.50"},"k":{"S":"a"}}`).ok()
+	c.do("PutItem", `%s,"Item":{"n":{"N":"01.50"},"k":{"S":"a"}}`, t).ok()
 	native := c.cluster.Client()
 	stored := must(must(native.Get(c.Context(), "items", client.NewKey("a", ""))).Value())
 	if string(stored) != `{"k":{"S":"a"},"n":{"N":"1.5"}}` {
@@ -67,16 +67,16 @@ func testTables(c caller) {
 	c.at(2).do("ListTables", `"Limit":1`).ok(`TableNames=["a-table"]`)
 
 	c.do("UpdateItem", "%s,%s,%s", t, keyA, increment).ok()
-	c.do("PutItem", t+`,"Item":{"k":{"S":"b"},"n":{"S":"older than the index"}}`).ok()
+	c.do("PutItem", `%s,"Item":{"k":{"S":"b"},"n":{"S":"older than the index"}}`, t).ok()
 	c.do("UpdateTable", `%s,%s,"DeletionProtectionEnabled":true`, t, addIndexOnN).ok()
 	c.cluster.Eventually("the index is built", func() bool {
 		return c.do("DescribeTable", "%s", t).field("Table.GlobalSecondaryIndexes.0.IndexStatus") == "ACTIVE"
 	})
-	c.at(1).do("Scan", t+`,"IndexName":"byN"`).ok("Count=1", "Items.0.k.S=a")
-	c.do("PutItem", t+`,"Item":{"k":{"S":"c"},"n":{"S":"x"}}`).fails(validationError)
+	c.at(1).do("Scan", `%s,"IndexName":"byN"`, t).ok("Count=1", "Items.0.k.S=a")
+	c.do("PutItem", `%s,"Item":{"k":{"S":"c"},"n":{"S":"x"}}`, t).fails(validationError)
 	c.do("UpdateItem", `%s,%s,"UpdateExpression":"SET m = n"`, t, keyB).ok()
 	c.at(2).do("DeleteTable", "%s", t).fails(validationError)
-	c.do("UpdateTable", t+`,"DeletionProtectionEnabled":false,"GlobalSecondaryIndexUpdates":[{"Delete":{"IndexName":"byN"}}]`).ok()
+	c.do("UpdateTable", `%s,"DeletionProtectionEnabled":false,"GlobalSecondaryIndexUpdates":[{"Delete":{"IndexName":"byN"}}]`, t).ok()
 	c.at(1).do("DescribeTable", "%s", t).ok("Table.GlobalSecondaryIndexes=", "Table.AttributeDefinitions.#=1")
 	stale := target{c.api.localTable("a-table"), client.NewKey("a", "")}
 	c.at(2).do("DeleteTable", "%s", t).ok()
@@ -96,7 +96,7 @@ func testIndexRace(c caller) {
 			if attempts++; attempts == 1 {
 				return errShed
 			}
-			c.at(1).do("TagResource", arn+`,"Tags":[{"Key":"a","Value":"b"}]`)
+			c.at(1).do("TagResource", `%s,"Tags":[{"Key":"a","Value":"b"}]`, arn)
 		}
 		return send()
 	})
