@@ -61,7 +61,7 @@ const maxIndexNameBytes = 255
 func compileIndex(w *pb.Index) (*Index, error) {
 	name := w.GetName()
 	if len(name) > maxIndexNameBytes || !indexNameSyntax.MatchString(name) || name == "." || name == ".." {
-		return nil, errors.New("the name must have 1 to 255 ASCII letters, digits, '_', '-' or '.', and not be . or ..")
+		return nil, errors.New("the name must have 1 to 255 ASCII letters, digits, '_', '-' or '.', and not be '.' or '..'")
 	}
 	var fields []index.Field
 	for _, f := range w.GetFields() {
