@@ -30,5 +30,5 @@ var indexEdits = []edit{
 	insertAfter("coordinator/index.go", "slices.MinFunc(limits, r.Compare)",
 		`if planted.Is("index-farthest-limit") { horizon = slices.MaxFunc(limits, r.Compare) }`),
 	extend("node/kv/index_candidates.go", "ok && bytes.Equal(actual, term)",
-		`|| planted.Is("index-trusts-entries") || q.entries.Contains(actual) && planted.Is("index-bounds-only")`),
+		`|| planted.Is("index-trusts-entries") || q.entryRange.Contains(actual) && planted.Is("index-bounds-only")`),
 }
