@@ -39,7 +39,7 @@ type bulkRun struct {
 func (s *suite) measureBulk(ctx context.Context) error {
 	for i := range s.o.runs {
 		for _, name := range s.o.measurements {
-			for _, store := range s.o.stores {
+			for _, store := range s.storeOrder(i) {
 				if !isStarling(store) && !isBatchLoad(name) {
 					continue
 				}

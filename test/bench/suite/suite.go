@@ -10,6 +10,7 @@ import (
 	"fmt"
 	"os"
 	"os/exec"
+	"slices"
 	"strconv"
 	"strings"
 	"syscall"
@@ -118,6 +119,13 @@ func (s *suite) stop() error {
 func (s *suite) record(i int, m step) {
 	s.logf("run %d of %d: %s %s", i+1, s.o.runs, m.Name, summaryLine(m.Store, m.Report))
 	s.rounds[i].Steps = append(s.rounds[i].Steps, m)
+}
+
+// storeOrder returns the stores in the order for run i. The order rotates, because the first store
+// of a measurement pays for background work left by the previous measurement.
+func (s *suite) storeOrder(i int) []string {
+	first := i % len(s.o.stores)
+	return slices.Concat(s.o.stores[first:], s.o.stores[:first])
 }
 
 // bench runs `starling bench` with the store's own binary. It must pass only flags that the

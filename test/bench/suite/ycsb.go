@@ -42,7 +42,7 @@ func (s *suite) measureYCSB(ctx context.Context) error {
 	}
 	for i := range s.o.runs {
 		for _, workload := range s.o.workloads {
-			for _, name := range s.o.stores {
+			for _, name := range s.storeOrder(i) {
 				if err := pause(ctx, runPause); err != nil {
 					return err
 				}
