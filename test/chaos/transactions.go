@@ -26,6 +26,8 @@ const (
 	stepTimeout = 2 * time.Second
 	// finalRepairTimeout is how long the final anti-entropy is retried.
 	finalRepairTimeout = time.Minute
+	// indexCheckTimeout is how long the index check is retried, because it can race with a late repair.
+	indexCheckTimeout = 3 * time.Second
 )
 
 // instrumented is a cluster whose nodes expose their transactions.
@@ -121,7 +123,7 @@ func (l *transactionLoad) killCoordinators(ctx context.Context, in *injector) {
 	}
 }
 
-// check checks coverage, recovery and the history. The cluster must be healthy.
+// check checks coverage, recovery, the history and the indexes. The cluster must be healthy.
 func (l *transactionLoad) check(ctx context.Context, logf func(string, ...any)) []history.Violation {
 	if l == nil {
 		return nil
@@ -143,7 +145,33 @@ func (l *transactionLoad) check(ctx context.Context, logf func(string, ...any)) 
 	if err := retryFor(ctx, finalRepairTimeout, l.repair); err != nil {
 		l.violate("run anti-entropy: %v", err)
 	}
+	var numEntries int
+	err := retryFor(ctx, indexCheckTimeout, func(ctx context.Context) (err error) {
+		numEntries, err = l.verifyIndexes(ctx)
+		return err
+	})
+	if err != nil {
+		l.violate("%v", err)
+	} else if numEntries == 0 && l.opts.Duration >= thoroughDuration {
+		l.violate("no index entry was checked")
+	}
+	logf("recomputed %d index entries", numEntries)
 	return l.violations
+}
+
+// verifyIndexes compares every node's indexes with its records, and returns the number of entries.
+func (l *transactionLoad) verifyIndexes(ctx context.Context) (numEntries int, _ error) {
+	for i := range l.cluster.Size() {
+		in, err := l.cluster.Inspect(ctx, i)
+		if err != nil {
+			return 0, fmt.Errorf("inspect %s: %w", nodeName(i), err)
+		}
+		if in.IndexError != "" {
+			return 0, fmt.Errorf("%s: %s", nodeName(i), in.IndexError)
+		}
+		numEntries += in.IndexEntries
+	}
+	return numEntries, nil
 }
 
 // retryFor calls f once per second until it succeeds or the timeout has passed.

@@ -13,6 +13,7 @@ import (
 	"github.com/starling-db/starling/causal"
 	"github.com/starling-db/starling/client"
 	"github.com/starling-db/starling/storage"
+	"github.com/starling-db/starling/test/indexcheck"
 )
 
 // indexedCluster has three nodes and a built index "n" on the default bucket.
@@ -22,7 +23,7 @@ func withIndexedCluster(t *testing.T, configure func(*cluster), test func(indexe
 	synctest.Test(t, func(t *testing.T) {
 		w := new(watcher)
 		c := indexedCluster{&promises{rounds: newRoundsOf(t, 3, 0, w.pass, configure), watcher: w}}
-		_, err := c.via(0).Create(t.Context(), "n", wholeValue)
+		_, err := c.via(0).Create(t.Context(), "n", indexcheck.WholeValue)
 		c.must(errors.Join(err, c.via(0).Wait(t.Context(), "n", nil)))
 		test(c)
 	})
@@ -104,7 +105,7 @@ func TestIndexQueryAfterMissedDrop(t *testing.T) {
 			})
 			c.must(c.via(1).Drop(c.Context(), "n"))
 			if want == nil {
-				_, err := c.via(1).Create(c.Context(), "n", wholeValue)
+				_, err := c.via(1).Create(c.Context(), "n", indexcheck.WholeValue)
 				c.must(err)
 			}
 			time.Sleep(time.Second)

@@ -1,21 +1,15 @@
 package sim
 
 import (
-	"bytes"
 	"context"
 	"fmt"
-	"slices"
 	"time"
 
 	"github.com/starling-db/starling/client"
-	"github.com/starling-db/starling/internal/index"
-	"github.com/starling-db/starling/storage"
+	"github.com/starling-db/starling/test/indexcheck"
 )
 
 const indexedBucket = "load-indexed"
-
-// wholeValue indexes values that are JSON numbers.
-var wholeValue = []client.IndexField{{Type: client.IndexNumber}}
 
 // indexWorkload alternates strict writes and paged index queries, and builds new indexes meanwhile.
 type indexWorkload struct {
@@ -34,7 +28,7 @@ func (r *run) openIndexes() error {
 	if _, _, err := c.CreateBucket(ctx, client.Bucket{Name: indexedBucket, Conflict: w.policy}); err != nil {
 		return err
 	}
-	if _, err := c.Indexes(indexedBucket).Create(ctx, "0", wholeValue); err != nil {
+	if _, err := c.Indexes(indexedBucket).Create(ctx, "0", indexcheck.WholeValue); err != nil {
 		return err
 	}
 	_, err := c.Set(ctx, indexedBucket, client.NewKey("first", ""), []byte("5"), client.Strict())
@@ -54,7 +48,7 @@ func (r *run) runIndexes(ctx context.Context) {
 			generations[slot]++
 		}
 		if step%20 == 0 {
-			if _, err := c.Indexes(indexedBucket).Create(ctx, fmt.Sprint(step), wholeValue, limit); err == nil {
+			if _, err := c.Indexes(indexedBucket).Create(ctx, fmt.Sprint(step), indexcheck.WholeValue, limit); err == nil {
 				name = fmt.Sprint(step)
 			}
 		}
@@ -105,30 +99,4 @@ func (r *run) checkIndexes() {
 	if w.numEntries == 0 && r.in.disksLost < 2 {
 		r.violate("no index entry was checked")
 	}
-}
-
-// verifyIndexes recomputes every index of s, and returns the number of entries.
-func verifyIndexes(s *storage.Store) (n int, _ error) {
-	d, _ := index.Compile(index.Field{Type: index.Number})
-	for id := range s.Indexes().Progress() {
-		items, _, err := s.Range(context.Background(), storage.RangeRequest{Bucket: id.Bucket})
-		if err != nil {
-			return n, err
-		}
-		var want [][]byte
-		for _, item := range items {
-			for _, v := range item.State.Versions {
-				if term, ok := d.AppendTerm(nil, v.Value); ok {
-					want = append(want, append(term, item.Key...))
-				}
-			}
-		}
-		slices.SortFunc(want, bytes.Compare)
-		want = slices.CompactFunc(want, bytes.Equal)
-		got, _, err := s.Indexes().Entries(context.Background(), id, index.Range{}, len(want)+1)
-		if n += len(got); err != nil || !slices.EqualFunc(got, want, bytes.Equal) {
-			return n, fmt.Errorf("the %d index entries differ from the %d recomputed ones (%v)", len(got), len(want), err)
-		}
-	}
-	return n, nil
 }

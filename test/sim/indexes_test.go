@@ -13,6 +13,7 @@ import (
 	"github.com/starling-db/starling/client"
 	"github.com/starling-db/starling/internal/index"
 	"github.com/starling-db/starling/storage"
+	"github.com/starling-db/starling/test/indexcheck"
 )
 
 // TestIndexQueryRules queries replicas that differ, while some of them cannot answer.
@@ -24,7 +25,7 @@ func TestIndexQueryRules(t *testing.T) {
 		owners := p.owners(p.key("item"))
 		p.old, p.b, p.c, p.other = owners[0], owners[1], owners[2], others(4, owners)[0]
 		x := client.Through(p.rounds.c.members[p.other].conn).Indexes("default")
-		_, err := x.Create(ctx, "n", wholeValue)
+		_, err := x.Create(ctx, "n", indexcheck.WholeValue)
 		p.must(errors.Join(err, x.Wait(ctx, "n", nil)))
 		write := func(name, value string, ttl time.Duration, nodes ...int) {
 			k := p.key(name)
@@ -90,7 +91,7 @@ func TestIndexEntryRules(t *testing.T) {
 		must(<-built)
 		write(3, true)
 		write(4, false)
-		_, err := verifyIndexes(open(fs.CrashClone(vfs.CrashCloneCfg{})))
+		_, err := indexcheck.Verify(open(fs.CrashClone(vfs.CrashCloneCfg{})))
 		must(err)
 
 		lock := &causal.Lock{Attempt: causal.RequestID{1}, Pending: &causal.PendingWrite{Value: []byte("5")}}

@@ -26,6 +26,7 @@ import (
 	"github.com/starling-db/starling/test/check"
 	"github.com/starling-db/starling/test/datatypes"
 	"github.com/starling-db/starling/test/history"
+	"github.com/starling-db/starling/test/indexcheck"
 	"github.com/starling-db/starling/test/lines"
 	"github.com/starling-db/starling/test/transactions"
 )
@@ -535,11 +536,12 @@ func (r *run) readDisk(i int, fs vfs.FS, owners map[history.Key][]string, includ
 	if !slices.Contains(r.in.remaining(), i) {
 		return nil // a departed node no longer repairs its Merkle trees
 	}
+	numEntries, err := indexcheck.Verify(s)
+	if err != nil {
+		return err
+	}
 	if r.indexes != nil {
-		n, err := verifyIndexes(s)
-		if r.indexes.numEntries += n; err != nil {
-			return err
-		}
+		r.indexes.numEntries += numEntries
 	}
 	found, err := s.MerkleTrees().Recount(context.Background(), storage.LeafRange{All: true}, func(int) error { return nil })
 	if err == nil && found.CorrectedLeaves+found.CorruptItems+found.QuarantinedItems > 0 {

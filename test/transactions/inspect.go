@@ -37,6 +37,9 @@ type Inspection struct {
 	Items []string
 	// Locks and Records describe the locked items and the unfinished transaction records.
 	Locks, Records []string
+	// IndexEntries and IndexError are the results of indexcheck.Verify. Only chaos tests set them.
+	IndexEntries int
+	IndexError   string
 }
 
 // Inspect scans the store of a member. It resolves no locks, and does not rely on the lock index.

@@ -25,9 +25,10 @@ import (
 	"github.com/starling-db/starling/client"
 	"github.com/starling-db/starling/internal/workers"
 	"github.com/starling-db/starling/test/history"
+	"github.com/starling-db/starling/test/indexcheck"
 )
 
-// Buckets holds the names of the workload's linearizable buckets.
+// Buckets holds the names of the workload's linearizable buckets. The first has a secondary index.
 var Buckets = [2]string{"ledger-a", "ledger-b"}
 
 const (
@@ -98,6 +99,9 @@ func Open(ctx context.Context, o Options) (_ *Workload, err error) {
 	}
 	for _, name := range Buckets {
 		b := client.Bucket{Name: name, N: Replicas, Conflict: client.ConflictLinearizable}
+		if name == Buckets[0] {
+			b.Indexes = []client.Index{{Name: "balance", Fields: indexcheck.WholeValue}}
+		}
 		if _, _, err := l.routed.CreateBucket(ctx, b); err != nil {
 			l.Close()
 			return nil, err

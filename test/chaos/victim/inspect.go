@@ -8,14 +8,18 @@ import (
 	"os"
 
 	"github.com/starling-db/starling/node"
+	"github.com/starling-db/starling/test/indexcheck"
 	"github.com/starling-db/starling/test/transactions"
 )
 
-// writeInspection writes the node's locks and unfinished transaction records to a file.
+// writeInspection writes the node's locks, unfinished transaction records and index check to a file.
 func writeInspection(ctx context.Context, n *node.Node, path string) error {
 	in, err := transactions.Inspect(ctx, n.Store())
 	if err != nil {
 		return err
+	}
+	if in.IndexEntries, err = indexcheck.Verify(n.Store()); err != nil {
+		in.IndexError = err.Error()
 	}
 	encoded, err := json.Marshal(in)
 	if err != nil {
