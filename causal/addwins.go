@@ -11,10 +11,10 @@ const maxOvertakingValues = 16
 // policy. id is the put's request ID. The context covers the values in s, so that repeated puts
 // through one coordinator do not accumulate siblings.
 //
-// A retry of the put can get a different context on another coordinator. The retry's version (or a
+// The context omits tombstones, and values that were requested after the put. The reason is that a
+// retry of the put can get a different context on another coordinator. The retry's version (or a
 // delete of that version) replaces this attempt's version by request ID, but does not inherit its
-// causal history. That merge must not undo other writes. The context therefore omits tombstones,
-// and values that were requested after the put.
+// causal history. That merge must not undo other writes.
 func (s State) addWinsContext(id RequestID) Past {
 	if _, retry := s.FindRequest(id); retry {
 		return s.OverwriteContext(id)

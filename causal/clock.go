@@ -54,9 +54,9 @@ type Clock struct {
 	now       func() time.Time
 	maxOffset time.Duration
 
-	mu    sync.Mutex // guards last and bound; never held while calling now or blocking
-	last  HLC
-	bound HLC
+	mu    sync.Mutex // guards latestTimestamp and bound; never held while calling now or blocking
+	last  HLC        // highest timestamp issued or observed
+	bound HLC        // persisted upper limit on issued timestamps
 }
 
 // NewClock returns a clock that reads the wall time from now, which must be safe for concurrent

@@ -14,12 +14,12 @@ import (
 // keeps the maximum of each entry, which is also the correct way to merge this state. Older
 // releases preserve the extra entries like any others.
 const (
-	// The vector entry of evictionHorizonActor holds the eviction horizon: the timestamp of the
-	// newest request ID evicted from the history. Only IDs that could still be retried count.
+	// evictionHorizonActor is a reserved writer ID. Its version vector entry holds the timestamp of
+	// the newest request ID that was evicted from the history while it could still be retried.
 	evictionHorizonActor Actor = math.MaxUint64 - iota
-	// The vector entries of checkpointTimeActor and checkpointCutoffActor hold a compaction
-	// checkpoint: a time T and a cutoff X, respectively. The checkpoint asserts that every write up
-	// to X was replaced no later than T.
+	// checkpointTimeActor and checkpointCutoffActor are reserved writer IDs. Their version vector
+	// entries hold a time T and an earlier cutoff X, respectively. This pair, the compaction
+	// checkpoint, asserts that every write with a timestamp up to X was overwritten by time T.
 	checkpointTimeActor
 	checkpointCutoffActor
 )
@@ -32,8 +32,9 @@ const (
 	// minRequestIDs is the number of request IDs that a history may keep regardless of the length
 	// of its vector.
 	minRequestIDs = 64
-	// checkpointMinActors is the vector length from which a history gets a compaction checkpoint. A
-	// checkpoint takes two entries itself, so it does not pay off in a shorter vector.
+	// checkpointMinActors is the version vector length at which pruning of old entries begins (see
+	// addCheckpoint). Pruning needs a checkpoint, which takes two entries itself, so it does not
+	// pay off in a shorter vector.
 	checkpointMinActors = 8
 )
 
@@ -156,9 +157,10 @@ func (p Past) pruneByCheckpoint(s State) Past {
 	}
 	replaced := p.vectorEntry(checkpointCutoffActor)
 	if len(s.Versions) > 0 {
-		// Keep the entries at or after the oldest stored version. A crash can lose the version that
-		// recorded the checkpoint. The versions that it replaced are then still stored, and p must
-		// continue to cover them.
+		// Do not prune the vector entries at or after the oldest stored version, even if the
+		// checkpoint allows it. A crash can lose the write that created the checkpoint. The
+		// versions that the lost write overwrote are then still stored, and p must continue to
+		// cover them.
 		replaced = min(replaced, s.Versions[0].Dot.HLC-1)
 	}
 	p.vector = slices.DeleteFunc(slices.Clone(p.vector), func(d Dot) bool {

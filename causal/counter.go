@@ -13,18 +13,19 @@ import (
 // concurrent versions as siblings, and a reader joins their values. On each write, the coordinator
 // joins the values of all its versions into one new version, which replaces them.
 //
-// Invariant: a version's value includes the value of every version that it replaces. Counter
+// Invariant: a version's value includes the increments of every version that it replaces. Counter
 // versions therefore have no request ID. With an ID, a retry would replace the first attempt's
-// version without including its value. See docs/internals/data-types.md.
+// version even without having seen it, and so without including its increments. See
+// docs/internals/data-types.md.
 
 const (
-	// MaxCounterWriters is the maximum number of writers for which a counter stores a separate
-	// [Tally]. The tallies of expired writers are eventually folded into one sum, and then no
-	// longer count toward the limit.
+	// MaxCounterWriters is the maximum number of writers (client-side sources of increments) for
+	// which a counter stores a separate running total, or [Tally]. The totals of expired writers
+	// are eventually combined into one sum, and then no longer count toward the limit.
 	MaxCounterWriters = 4096
-	// CounterWriterLifetime is the maximum lifetime of a counter writer. The timestamp in a
-	// writer's ID is the end of its lifetime. That timestamp may be at most this far after the
-	// timestamp of any request from the writer.
+	// CounterWriterLifetime is how long a client may increment a counter under one writer ID (see
+	// [Tally]). The ID contains the writer's expiration time, which may be at most this far after
+	// the timestamp of any request from the writer.
 	CounterWriterLifetime = 10 * time.Minute
 
 	// deletedCounterExpiry is the ExpiresAt of a deleted counter, a time that is always in the
@@ -47,10 +48,10 @@ var (
 type Tally struct {
 	// Writer identifies the writer. Its timestamp is the end of the writer's lifetime.
 	Writer RequestID
-	// Sequence numbers a writer's tallies, starting at 1. The tally with the highest number
-	// supersedes the others.
+	// Sequence numbers the totals that a writer sends, starting at 1. The Tally with the highest
+	// number supersedes the others.
 	Sequence uint64
-	Total    int64
+	Total    int64 // sum of the writer's increments so far
 }
 
 // CounterWrite is an increment, put or delete in a counter bucket.
@@ -82,7 +83,7 @@ func (f fold) compare(o fold) int {
 // and a running total (a Tally) for each other writer.
 type tallySet struct {
 	fold    fold
-	tallies []Tally // sorted by writer; all writers are later than the fold
+	tallies []Tally // one per writer that is not included in fold, sorted by writer ID
 }
 
 // splitTallies splits a sorted list by the timestamp in each writer's ID. upTo holds the tallies
@@ -116,8 +117,8 @@ func (s tallySet) join(o tallySet) tallySet {
 	return tallySet{s.fold, append(append(joined, a...), b...)}
 }
 
-// laterTally chooses between two tallies of one writer. The total breaks ties, so that replicas
-// agree even if a faulty client reuses a sequence number.
+// newerTally returns the newer of two running totals from the same writer, by sequence number. The
+// total breaks ties, so that replicas agree even if a faulty client reuses a sequence number.
 func laterTally(a, b Tally) Tally {
 	if cmp.Or(cmp.Compare(a.Sequence, b.Sequence), cmp.Compare(a.Total, b.Total)) < 0 {
 		return b
@@ -200,7 +201,7 @@ func (c counterState) apply(w *CounterWrite, isDelete bool, foldMillis int64) (c
 	}
 	c.added = c.added.join(tallySet{tallies: []Tally{w.Tally}})
 	if isDelete {
-		c.canceled = c.added // the tally of a delete only serves to recognize its retries
+		c.canceled = c.added // cancel the delete's own Tally too; it is stored only to recognize retries
 	}
 	return c, nil
 }
@@ -230,9 +231,10 @@ func CounterValue(s State) (*big.Int, error) {
 	return added.Sub(added, c.canceled.sum()), nil
 }
 
-// WriteCounter applies w.Counter to s, and returns a version with the dot (a, h) that replaces all
-// versions of s. If s already includes the tally, repeated is true and the value is unchanged. The
-// new version is still needed, because the earlier attempt may not have reached a quorum.
+// WriteCounter applies w.Counter to the counter s. It returns a version, with writer ID a and
+// timestamp h, that replaces all versions of s. If s already includes the write, repeated is true
+// and the value is unchanged. The new version is still needed, because the earlier attempt may not
+// have reached a quorum.
 //
 // cutoff must come from [PurgeBefore]. WriteCounter collapses the tallies of writers whose
 // lifetimes ended by cutoff into one sum. The parameters a and h must meet the requirements of

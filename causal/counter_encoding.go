@@ -18,8 +18,8 @@ const (
 	formatCounter = 1
 	// minTallySize is the size of a writer ID plus two one-byte varints.
 	minTallySize = requestIDSize + 2
-	// maxFoldSumBytes limits the decimal text of a fold's sum. Even the sum of 2^128 int64 totals
-	// has only 58 digits.
+	// maxFoldSumBytes limits the decimal text of the combined total of expired writers (fold.sum).
+	// Even the sum of 2^128 int64 totals has only 58 digits.
 	maxFoldSumBytes = 64
 )
 
@@ -80,6 +80,7 @@ func (d *decoder) tallySet() tallySet {
 	return tallySet{f, tallies}
 }
 
+// fold decodes the combined total of a counter's expired writers.
 func (d *decoder) fold() fold {
 	last := d.uvarint()
 	if last == 0 {

@@ -12,7 +12,7 @@ var ErrMalformed = errors.New("causal: malformed encoding")
 
 // DecodeError reports where and why decoding failed.
 type DecodeError struct {
-	What    string // "state", "past" or "counter"
+	What    string // the structure being decoded: "state", "past" (a causal history) or "counter"
 	Offset  int    // byte offset in the input
 	Problem string
 }

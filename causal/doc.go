@@ -12,9 +12,10 @@
 //
 //   - States are transferred and stored whole. A replica that has the dot (actor, 20) must also
 //     have, or have replaced, (actor, 10). Otherwise, version vectors would cover unseen writes.
-//   - An [Actor] never creates a version on a record that may lack one of its earlier versions. A
-//     node generates a new random actor after it drops the record. It also does so after a restart,
-//     unless all of the actor's versions were durable before they were replicated.
+//   - A node never creates a version under a writer ID ([Actor]) if its copy of the item may lack an
+//     earlier version with that ID. It therefore generates a new random ID after it drops its copy.
+//     It also does so after a restart, unless all versions with the old ID were durable before they
+//     were replicated.
 //
 // All functions are pure except the methods of [Clock], which is safe for concurrent use.
 // Histories, versions and states are immutable by convention: results may share memory with

@@ -23,8 +23,8 @@ import (
 // replicas can compare states bytewise and invalid data is detected.
 
 const (
-	formatState       = 1
-	formatGCThreshold = 2
+	formatState       = 1 // format byte of a state whose tombstone GC threshold is zero
+	formatGCThreshold = 2 // format byte of a state that stores a tombstone GC threshold
 	dotSize           = 16
 	requestIDSize     = 16
 	hlcSize           = 8
@@ -38,13 +38,15 @@ const (
 // its local copy, and a merge never rejects versions.
 const MaxVersions = 4096
 
+// Bits in the flags byte of an encoded version. Except for flagTombstone, each marks an optional
+// field as present.
 const (
 	flagTombstone = 1 << iota
 	flagRequestID
 	flagExpires
-	flagPast
+	flagPast // the version has a causal history
 	flagPaxosMeta
-	flagTouched
+	flagTouched // the version has the timestamp of a TTL update
 	flagTransaction
 	allFlags = 1<<iota - 1
 )

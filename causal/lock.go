@@ -8,7 +8,8 @@ type Lock struct {
 	// Record is the partition key of the transaction record, the item that stores whether the
 	// transaction committed or aborted.
 	Record [16]byte
-	// Attempt identifies the attempt of the transaction that took the lock.
+	// Attempt identifies the transaction attempt that took the lock. A transaction makes a new
+	// attempt, with a new ID, after each conflict.
 	Attempt RequestID
 	// Pending is the write that takes effect if the attempt commits. It is nil if the transaction
 	// only checks a condition on the item.
@@ -66,8 +67,8 @@ func AcquireLock(s State, d Dot, l *Lock) State {
 	return RecordRejection(s, d, RequestID{}).withTransaction(d.HLC, s.Transaction().Written, l)
 }
 
-// ReleaseLock returns the locked item s without its lock and pending write. The caller must assign
-// a ballot.
+// ReleaseLock returns the locked item s without its transaction lock, and discards the lock's
+// pending write. The caller must set the result's Paxos ballot with [State.WithBallot].
 func ReleaseLock(s State, now HLC) State { return s.withTransaction(now, s.Transaction().Written, nil) }
 
 // ApplyLock unlocks the item s after its transaction has committed, and returns the new state. The
@@ -94,13 +95,13 @@ func (s State) withTransaction(now HLC, written bool, l *Lock) State {
 //	transaction = changed(8) written(1) kind(1) [record(16) attempt(16)] [fencing token(8)]
 //	              [expiry(8) length value]
 //
-// The kind determines which bracketed groups are present: none for kindUnlocked, the first for
-// kindCheck, the first two for kindDelete, and all three for kindPut.
+// The kind determines which bracketed groups are present: none for lockKindNone, the first for
+// lockKindCheck, the first two for lockKindDelete, and all three for lockKindPut.
 const (
-	kindUnlocked = iota
-	kindCheck
-	kindDelete
-	kindPut
+	kindUnlocked = iota // the item has no lock
+	kindCheck           // locked by a transaction that only checks a condition
+	kindDelete          // locked, with a pending delete
+	kindPut             // locked, with a pending put
 )
 
 func (t *TransactionMeta) kind() byte {

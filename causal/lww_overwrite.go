@@ -35,7 +35,7 @@ func ClassifyOverwrite(winner, loser *Version) (_ Overwrite, discarded Dot) {
 			}
 		}
 		return OverwriteSeen, loser.Dot
-	case loser.Past.HasRequestID(winner.RequestID): // loser followed an earlier attempt of winner
+	case loser.Past.HasRequestID(winner.RequestID): // loser had overwritten an earlier attempt of winner's write
 		return OverwriteUnseen, loser.Dot
 	case winner.Past.HasRequestID(id):
 		return OverwriteSeen, loser.Dot

@@ -13,8 +13,9 @@ const (
 	// Linear keeps only the version with the highest ballot. It is the policy of linearizable
 	// buckets.
 	Linear
-	// AddWins stores versions as Siblings does, but readers see only the newest value, even beside a
-	// concurrent tombstone. It is the policy of merge buckets, which hold sets and maps.
+	// AddWins stores versions as Siblings does, but readers see only the newest value, so a put
+	// wins over a concurrent delete. Users know this policy as "merge". It is meant for sets and
+	// maps.
 	AddWins
 	// Counter stores versions as Siblings does, and readers see their [CounterValue].
 	Counter
@@ -168,13 +169,14 @@ func (s State) hasPurged(v *Version, local State) bool {
 	return v.gcTimestamp() <= s.PurgeLevel && local.Floor < s.PurgeLevel
 }
 
-// survivesGC returns false if v was replaced and purged in the state other, and true otherwise. v
-// is a version of the state local.
+// survivesGC reports whether v, a version of the state local, passes a merge's garbage collection
+// check. It returns false if the replica with the state other must have overwritten or deleted v
+// and then purged the evidence (see hasPurged).
 func survivesGC(v *Version, local, other State) bool {
 	return !other.hasPurged(v, local) || indexOf(other.Versions, v.Dot) >= 0
 }
 
-// indexOf returns the index of the version with dot d in the sorted list vs, or -1.
+// indexOfDot returns the index of the version with dot d in the sorted list vs, or -1.
 func indexOf(vs []Version, d Dot) int {
 	i, found := slices.BinarySearchFunc(vs, d, func(v Version, d Dot) int { return v.Dot.Compare(d) })
 	if !found {

@@ -108,7 +108,7 @@ func lwwHistory(s State, context Past, h HLC, id RequestID) Past {
 	addAll(context)
 	for i := range s.Versions {
 		addAll(s.Versions[i].Past)
-		add(s.Versions[i].RequestID) // usually the newest, so ids is already sorted
+		add(s.Versions[i].RequestID) // added last: it is usually the newest, which keeps ids sorted
 	}
 	if len(ids) == 0 {
 		return Past{}

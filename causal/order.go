@@ -30,9 +30,9 @@ type PaxosMeta struct {
 	// from the version to limit its size. Only IDs that could still be retried count (see
 	// RetryWindow). It is 0 if there is none.
 	NewestEvictedMillis int64
-	// NewestRetriedMillis tracks requests that were applied or rejected on a retry, because their
-	// delayed first attempts may still arrive. It is the newest timestamp among their request IDs,
-	// in Unix milliseconds, or 0 if there is none.
+	// NewestRetriedMillis is the timestamp, in Unix milliseconds, of the newest request ID that was
+	// applied or rejected on a retry, or 0 if there is none. The delayed first attempt of such a
+	// request may still arrive; see [State.LookupRequest].
 	NewestRetriedMillis int64
 	// RejectedIDs lists the request IDs of the conditional writes whose rejection was recorded, in
 	// ascending order.

@@ -14,8 +14,8 @@ import (
 //
 // A Past is immutable. The zero value is the empty history.
 type Past struct {
-	vector     []Dot       // sorted by actor; no duplicate actors or zero timestamps
-	requestIDs []RequestID // sorted; no duplicates or zero IDs
+	vector     []Dot       // version vector, sorted by writer ID; no duplicate writers or zero timestamps
+	requestIDs []RequestID // IDs of the replaced writes, sorted; no duplicates or zero IDs
 }
 
 // NewPast returns the history of the given dots and request IDs, which may be in any order. It

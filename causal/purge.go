@@ -62,6 +62,7 @@ func (p Policy) Purge(s State, gcThreshold, cutoff HLC) (State, bool) {
 	return Purge(s, 0, cutoff) // no version has expired at time 0, so only histories are removed
 }
 
+// hasGarbage reports whether [Purge] would remove v, its causal history or its request IDs.
 func (v *Version) hasGarbage(gcThreshold, cutoff HLC) bool {
 	return v.gcTimestamp() <= cutoff && v.transaction().Lock == nil &&
 		(v.removable(gcThreshold, cutoff) || !v.Past.IsZero() || v.Paxos.hasRequestIDs())

@@ -33,10 +33,10 @@ const (
 // LookupRequest returns the outcome that the linearizable item s has recorded for a request ID. The
 // zero ID is always RequestUnseen. isRetry indicates that the request may have been sent before.
 //
-// A first attempt can already have an outcome only if a retry of the same request arrived before
-// it. For a first attempt, the result can therefore be RequestEvicted in only two cases: the ID is
-// older than RetryWindow, or the item has processed a retry whose ID has the same or a later
-// timestamp.
+// An ID that s does not hold may have been evicted. But a first attempt (isRetry is false) can
+// already have an outcome only if its own retry overtook it. A first attempt therefore gets
+// RequestEvicted in only two cases: its ID is older than RetryWindow, or the item has processed a
+// retry whose ID is at least as new.
 func (s State) LookupRequest(id RequestID, now HLC, isRetry bool) RequestStatus {
 	if id.IsZero() {
 		return RequestUnseen
@@ -55,7 +55,7 @@ func (s State) LookupRequest(id RequestID, now HLC, isRetry bool) RequestStatus 
 				evictedUpTo = min(evictedUpTo, v.Paxos.NewestRetriedMillis)
 			}
 		}
-		now = max(now, v.Dot.HLC) // the writer evicted IDs as of v.Dot.HLC
+		now = max(now, v.Dot.HLC) // the last write evicted IDs by its own clock, which may be ahead of now
 	}
 	if id.Millis() < retryWindowStart(now) || evictedUpTo != 0 && id.Millis() <= evictedUpTo {
 		return RequestEvicted

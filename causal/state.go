@@ -92,9 +92,9 @@ func (s State) Context() Past {
 	return joinPasts(s.Versions, true)
 }
 
-// joinPasts returns the union of the causal histories of vs. If includeOwnWrites is true, the
+// joinHistories returns the union of the causal histories of vs. If includeOwnWrites is true, the
 // result also includes the dot and request ID of each version. Siblings usually share most of their
-// history. To save sorting, joinPasts skips any history that is already included in vs[0].Past.
+// history. To save sorting, joinHistories skips any history that is already included in vs[0].Past.
 func joinPasts(vs []Version, includeOwnWrites bool) Past {
 	if len(vs) == 0 {
 		return Past{}
@@ -209,7 +209,7 @@ func (s State) Digest() Digest {
 	for i := range s.Versions {
 		b = appendDot(b, s.Versions[i].Dot)
 		if o := s.Versions[i].Paxos; o != nil {
-			b = appendBallot(b, o.Ballot) // distinguishes proposals of the same write
+			b = appendBallot(b, o.Ballot) // the same write may be proposed at several Paxos ballots
 		}
 		if v := &s.Versions[i]; v.Touched != 0 {
 			b = binary.BigEndian.AppendUint64(b, uint64(v.Touched))

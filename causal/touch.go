@@ -6,9 +6,10 @@ import (
 	"time"
 )
 
-// A touch changes a version's expiration time without creating a version. (Touched, ExpiresAt) is a
-// last-write-wins register inside the version. A write that replaces the version also replaces its
-// touches, so a touch cannot undo a delete, hide a put or create a sibling.
+// A touch is a write that changes a version's expiration time without creating a version. It sets
+// the version's Touched and ExpiresAt fields, and the latest touch wins a merge. A write that
+// replaces the version also replaces its touches, so a touch cannot undo a delete, hide a put or
+// create a sibling.
 //
 // Merge ignores Touched when it decides whether a version was purged. Otherwise, touching a stale
 // copy would move a deleted value above the GC threshold and resurrect it. See

@@ -73,7 +73,7 @@ type BatchState struct {
 	Version causal.Version // the new version
 	Encoded []byte         // encoding of State, set by the first WriteBatch that sends it
 
-	Predecessor []byte // see CreatedVersion
+	Predecessor []byte // identifies the overwritten state; see CreatedVersion.Predecessor
 }
 
 // WriteOutcome is a replica's answer for one write in a batch. Its values equal those of the
@@ -99,14 +99,14 @@ type BatchRead struct {
 	State  causal.State // set only by ReadLocalBatch
 }
 
-// batchPlacer computes the placements of a batch's items at one epoch. Items with the same eligible
-// coordinators share one placement.
+// batchPlacer finds the placement (the owners and fallbacks) of each item in a batch, at one ring
+// epoch. Items with the same owners and fallbacks share one placement.
 type batchPlacer struct {
 	c           *Coordinator
 	epoch       *ring.Epoch
 	scope       BatchScope
 	placements  []*placement
-	byPartition map[int]int // index in placements
+	byPartition map[int]int // maps a ring partition to an index in placements
 }
 
 // newBatchPlacer returns nil if batches cannot be used at present. It fills in the epoch of scope
@@ -120,7 +120,8 @@ func (c *Coordinator) newBatchPlacer(scope BatchScope) *batchPlacer {
 	return &batchPlacer{c: c, epoch: epoch, scope: scope, byPartition: make(map[int]int)}
 }
 
-// place returns the index of a token's placement in p.placements.
+// place finds the owners and fallbacks of a ring token, and returns the index of their entry in
+// p.placements. It adds the entry if necessary.
 func (p *batchPlacer) place(token ring.Token) int {
 	partition := p.epoch.PartitionOf(token)
 	i, ok := p.byPartition[partition]
@@ -137,7 +138,8 @@ func (p *batchPlacer) place(token ring.Token) int {
 	return i
 }
 
-// isCommonCase reports whether a batch may handle the items with placement pl.
+// canBatch reports whether a batch may handle the items with placement pl: the ring is unchanged,
+// this node owns the items, and all their owners are up.
 func (p *batchPlacer) isCommonCase(pl *placement) bool {
 	return pl.epoch == p.epoch && pl.selfIndex >= 0 && pl.selfIndex < pl.numOwners &&
 		!slices.ContainsFunc(pl.health[:pl.numOwners], func(h Health) bool { return h != Up })

@@ -62,31 +62,31 @@ func (c *Coordinator) GetBatch(ctx context.Context, req GetBatchRequest) []GetBa
 type getBatch struct {
 	c      *Coordinator
 	placer *batchPlacer
-	// level is the read consistency level, GetBatchRequest.R.
+	// readLevel is the read consistency level, GetBatchRequest.R.
 	level int
-	// plans is parallel to placer.placements. An entry is nil if the items with that placement must
-	// be read with Get instead.
+	// plans[i] names the owners to read for the items with placement placer.placements[i]. It is
+	// nil if those items must be read with Get instead.
 	plans    []*batchReadPlan
 	items    []getBatchItem
-	keys     []causal.ItemKey // parallel to items
+	keys     []causal.ItemKey // keys[i] is the key of items[i]
 	messages []*digestMessage
 }
 
 // batchReadPlan names the owners that form a read quorum together with this node.
 type batchReadPlan struct {
 	remoteOwners []ring.NodeID
-	count        quorum.Count // the quorum's size once all have answered
+	count        quorum.Count // reply counts to report if all of these owners agree
 }
 
 type getBatchItem struct {
-	index      int // in GetBatchRequest.Items
+	index      int // position in GetBatchRequest.Items
 	plan       *batchReadPlan
 	numMatches int // remote owners whose digest equals the local one
 }
 
 // digestMessage is a request to one owner for the digests of several items.
 type digestMessage struct {
-	from    ring.NodeID
+	from    ring.NodeID // the owner to read from
 	items   []int       // indexes in getBatch.items
 	digests []BatchRead // the answer, parallel to items; nil if the request failed
 }

@@ -51,8 +51,8 @@ type PutBatchResult struct {
 	Status BatchStatus
 	// PutResult is valid if Status is Succeeded.
 	PutResult
-	// OnlyVersionAcks counts the owners that answered WriteOnlyVersion, meaning that they hold no
-	// sibling of the new version. It is zero if any owner answered WriteStored instead.
+	// OnlyVersionAcks counts the owners that confirmed that the new version has no siblings on
+	// their replica. It is zero if any owner acknowledged the write without confirming that.
 	OnlyVersionAcks int
 }
 
@@ -94,7 +94,7 @@ func (c *Coordinator) PutBatch(ctx context.Context, req PutBatchRequest) []PutBa
 // placedWrite is a write that qualifies for batching, together with its position on the ring.
 type placedWrite struct {
 	token          ring.Token
-	index          int // in PutBatchRequest.Writes
+	index          int // position in PutBatchRequest.Writes
 	placementIndex int // index in batchPlacer.placements
 }
 
@@ -130,16 +130,16 @@ type putChunk struct {
 	c      *Coordinator
 	placer *batchPlacer
 	req    *PutBatchRequest
-	// tallies counts acknowledgments, and is parallel to placer.placements. Items with the same
-	// placement travel in the same messages, so they can share one quorum.Put. An entry is nil if
-	// the chunk has no item with that placement.
+	// tallies[i] counts the acknowledgments of the items with placement placer.placements[i], or is
+	// nil if the chunk has no such item. Those items have the same owners and travel in the same
+	// messages, so they can share one quorum.Put.
 	tallies []*quorum.Put
 	items   []chunkItem
-	states  []BatchState // parallel to items
+	states  []BatchState // states[i] is the state of items[i] after the local write
 
 	msgCtx   context.Context
 	messages []*chunkMessage
-	answers  chan chunkAnswer // has capacity for all messages
+	answers  chan chunkAnswer // the owners' answers; buffered so that no sender blocks
 	inFlight int              // number of unanswered messages
 }
 
@@ -147,7 +147,7 @@ type chunkItem struct {
 	placedWrite
 	failed          bool // an owner failed to store the write
 	mayHaveSiblings bool // an owner stored the write without confirming that it is the only version
-	onlyVersionAcks int
+	onlyVersionAcks int  // number of owners that confirmed that the new version has no siblings
 }
 
 // chunkMessage is a chunk's write to one owner, which may be this node.
@@ -184,8 +184,9 @@ func (k *putChunk) fill(pending []placedWrite) []placedWrite {
 	return pending
 }
 
-// newTally returns the state machine for the writes with placement pl, or nil if they cannot reach
-// their quorum. The plan is strict, because a batch uses no fallbacks.
+// newTally returns the state machine that counts acknowledgments for the writes with placement pl,
+// or nil if they cannot reach their quorum. The quorum is strict, because a batch uses no
+// fallbacks.
 func (k *putChunk) newTally(pl *placement) *quorum.Put {
 	if pl.dcQuorums == nil && pl.initDatacenterQuorums("put", k.req.W, k.c.self) != nil {
 		return nil
@@ -260,9 +261,9 @@ func (k *putChunk) send(m *chunkMessage, created CreatedBatch) {
 	k.c.batches.WriteBatch(k.msgCtx, m.to, k.placer.scope, states, done)
 }
 
-// record applies an owner's answer. If any owner fails to store an item, the item is marked as
-// failed, even if the other owners would form a quorum. The caller of PutBatch then retries the
-// item with Put, which can use a fallback.
+// recordOwnerAnswer applies an owner's answer. If any owner fails to store an item, the item is
+// marked as failed, even if the other owners would form a quorum. The caller of PutBatch then
+// retries the item with Put, which can use a fallback.
 func (k *putChunk) record(a chunkAnswer) {
 	m := a.message
 	m.outcomes = a.outcomes
@@ -279,7 +280,8 @@ func (k *putChunk) record(a chunkAnswer) {
 		}
 	}
 	// Count the answer as an acknowledgment even if it reports failures. That is safe because the
-	// affected items were marked as failed above, and failed items ignore the tallies.
+	// affected items were marked as failed above, and a failed item never succeeds, whatever the
+	// count.
 	for i, tally := range k.tallies {
 		if tally != nil {
 			tally.Ack(slices.Index(k.placer.placements[i].nodes, m.to))
@@ -334,9 +336,9 @@ func (k *putChunk) reportSlowOwners() {
 	}
 }
 
-// report fills in the results of the writes that have reached their quorum.
+// fillResults fills in the results of the writes that have reached their quorum.
 func (k *putChunk) report(results []PutBatchResult) {
-	counts := make([]*quorum.Count, len(k.tallies)) // nil unless the placement has its quorum
+	counts := make([]*quorum.Count, len(k.tallies)) // per placement; nil if its writes lack a quorum
 	for i, tally := range k.tallies {
 		if tally != nil && tally.Verdict() == quorum.PutSucceeded {
 			counts[i] = new(k.placer.placements[i].reportedCount(tally.WorstSetProgress(), tally.ProgressForSet))

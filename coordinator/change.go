@@ -27,8 +27,8 @@ type ChangeResult struct {
 	// RefusalReason is the reason for a refusal, or NotRefused if the change took effect.
 	RefusalReason Refusal
 	// IsDuplicate reports that the item had already recorded the request ID, so the result is that
-	// of an earlier attempt. That attempt may belong to this same call, if a competing coordinator
-	// completed the call's proposal.
+	// of an earlier attempt. This can happen without a client retry: a competing coordinator may
+	// commit this call's Paxos proposal, and the call's next attempt then finds its own ID.
 	IsDuplicate bool
 	// Dot identifies the version that the change created. It is zero if no version was created or
 	// if the version has been overwritten.

@@ -11,7 +11,7 @@ import (
 )
 
 const (
-	// maxQueuedChanges limits the changes queued per item on a node.
+	// maxQueuedChanges limits the linearizable writes that a node queues for one item.
 	maxQueuedChanges = 1024
 	// maxBatchChanges and maxBatchBytes limit the number of changes and the total size of their
 	// values in one Paxos round. A batch always includes at least one change.
@@ -30,9 +30,9 @@ type changeWaiter struct {
 	evaluation
 	dot causal.Dot // dot of the new version
 	err error      // set if the change could not be evaluated
-	// numProposals counts the proposals that included the change. Owners may have accepted any of
-	// them. proposedEvaluation and proposedBallot describe the last of these proposals: how the
-	// change was evaluated for it, and its ballot.
+	// numProposals counts the Paxos accept messages (proposals) that included this write. Owners
+	// may have accepted any of them. proposedEvaluation is the write's result in the last proposal,
+	// and proposedBallot is that proposal's ballot.
 	numProposals       int
 	proposedEvaluation evaluation
 	proposedBallot     causal.Ballot
@@ -42,7 +42,7 @@ type changeWaiter struct {
 // drains each queue.
 type changeQueues struct {
 	mu    sync.Mutex
-	byKey map[string]*changeQueue
+	byKey map[string]*changeQueue // keyed by queueKey(item)
 }
 
 // changeQueue holds an item's changes that await the next Paxos round, oldest first. It is guarded
@@ -108,7 +108,8 @@ func (ls *changeQueues) removeOverdue(l *changeQueue, now time.Time) (ended []*c
 	return ended, next
 }
 
-// overdueWaiters returns the waiters whose context has ended, and the time of the next check.
+// overdueWaiters returns the waiting writes that were canceled or have timed out, and the time at
+// which to check again.
 func overdueWaiters(all []*changeWaiter, now time.Time) (ended []*changeWaiter, next time.Time) {
 	next = now.Add(cancelPollInterval)
 	for _, w := range all {

@@ -15,7 +15,7 @@ import (
 type datacenterQuorum struct {
 	quorum.OwnerSet
 	name        string // name of the datacenter
-	layoutIndex int    // 0 for the current layout, 1 for the next
+	layoutIndex int    // 0 for the current ring layout, 1 for the target layout of a rebalance
 }
 
 // initDatacenterQuorums sets up the quorums of a per-datacenter consistency level, and does nothing
@@ -74,9 +74,9 @@ func noLocalOwnerError(selfDC string, groups []ring.Group) error {
 	)
 }
 
-// ownerSets returns the owner sets that must each reach a quorum, or nil if the request needs just
-// one quorum of all owners. While the bucket's N changes, the two layouts can have different
-// majority sizes.
+// ownerSets returns the groups of owners that must each reach a quorum at the given consistency
+// level, or nil if one quorum of all owners suffices. If a rebalance changes the bucket's N, the
+// old and the new owners can have different quorum sizes.
 func (pl *placement) ownerSets(level int) (sets []quorum.OwnerSet) {
 	for _, c := range pl.dcQuorums {
 		sets = append(sets, c.OwnerSet)
@@ -93,7 +93,8 @@ func (pl *placement) ownerSets(level int) (sets []quorum.OwnerSet) {
 	return sets
 }
 
-// datacenter returns the datacenter of an owner set, or "" unless the level is per-datacenter.
+// datacenter returns the datacenter name for an index into the result of ownerSets. It returns ""
+// unless the consistency level is per-datacenter.
 func (pl *placement) datacenter(set int) string {
 	if pl.dcQuorums == nil {
 		return ""

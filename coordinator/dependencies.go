@@ -46,8 +46,8 @@ type LocalReplica interface {
 	// ClosedTimestamp returns the timestamp at or below which the replica rejects all Paxos
 	// ballots.
 	ClosedTimestamp() causal.HLC
-	// ResolveProposal reports the outcome of a proposal to this node's backup archiver: either a
-	// majority accepted it (chosen), or no owner stored it. It must not block.
+	// ResolveProposal records the outcome of a Paxos proposal in this node's backup log. If chosen
+	// is true, a majority accepted the proposal. Otherwise no owner stored it. It must not block.
 	ResolveProposal(item causal.ItemKey, b causal.Ballot, chosen bool)
 }
 

@@ -87,7 +87,8 @@ type QuorumError struct {
 	Op   string // "put", "delete", "change", "get", "range", "restore"
 	Kind error  // ErrTooFewLiveReplicas, ErrOutcomeUnknown, ErrWriteBackFailed, ErrAbsenceUnconfirmed or ErrTooFewResponses
 	quorum.Count
-	// Datacenter is the datacenter that Count refers to, at per-datacenter levels.
+	// Datacenter is the datacenter that Count refers to, if the consistency level is
+	// per-datacenter.
 	Datacenter string
 	Causes     []NodeFailure
 	// Err is the context's error if the deadline ended the request, or another underlying cause.

@@ -11,7 +11,8 @@ import (
 
 // Change describes a write to an item in a linearizable bucket.
 type Change struct {
-	// Write is the new value or tombstone. Its Context is used only by IfLatestSeen.
+	// Write is the new value or tombstone. Its causal context is used only by the condition
+	// IfLatestSeen.
 	Write causal.Write
 	If    Condition
 	// IsIncrement makes the change an increment: Delta is added to the current number, and
@@ -27,16 +28,16 @@ type Change struct {
 	// FencingToken is the fencing token of the writer's lease, or 0 for none. An item rejects
 	// tokens below the highest token that it was written with.
 	FencingToken causal.HLC
-	// Step is set if the change locks or unlocks the item for a transaction.
+	// TxnStep is set if the change locks or unlocks the item for a transaction.
 	Step TransactionStep
 }
 
 // Condition is the precondition of a change. A deleted or expired value counts as absent.
 type Condition struct {
 	Kind    ConditionKind
-	Version causal.Dot // for IfVersion
-	Value   []byte     // for IfValue
-	Min     int64      // for IfAtLeast
+	Version causal.Dot // the expected version, if Kind is IfVersion
+	Value   []byte     // the expected value, if Kind is IfValue
+	Min     int64      // the lowest allowed number, if Kind is IfAtLeast
 }
 
 // ConditionKind selects the test that a Condition applies. Its values are part of the peer protocol.
@@ -58,8 +59,8 @@ const (
 	// IfAtLeast holds if the current number, before any increment, is at least Condition.Min. An
 	// absent item counts as 0.
 	IfAtLeast
-	// alwaysFalse never holds. A change with this condition only commits the current state,
-	// replacing an expired value with a tombstone.
+	// alwaysFalse never holds. Reads use it to force a Paxos round without writing a new value. The
+	// round commits the current state, or a tombstone if the value has expired.
 	alwaysFalse
 )
 
@@ -79,15 +80,15 @@ const (
 	IncrementOverflow
 	// PreviouslyRefused means that an earlier attempt with the same request ID was refused.
 	PreviouslyRefused
-	// Locked means that another transaction holds the item's lock. Only a TransactionStep has this
-	// result; ordinary changes wait.
+	// Locked means that another transaction holds the item's lock. Only a transaction's lock
+	// request gets this result; ordinary writes wait for the unlock.
 	Locked
-	// StaleAttempt means that a request to lock the item was refused, because the same attempt of
-	// the transaction may have committed and written the item already.
+	// StaleAttempt means that a transaction's lock request was refused as a possible delayed
+	// duplicate: the transaction may already have committed and written the item.
 	StaleAttempt
 )
 
-// evaluation is the result of evaluating one change against a state.
+// evaluation is the result of checking a linearizable write against the item's current state.
 type evaluation struct {
 	decision register.Decision
 	reason   Refusal

@@ -17,7 +17,8 @@ func (c *Coordinator) GetResolvingProposal(
 	if err != nil || result.State.Ballot().Compare(proposed) >= 0 {
 		return result, err
 	}
-	if _, err := c.clock.NowAfter(causal.HLC(proposed.Number)); err != nil { // ballot numbers come from the clock
+	// Ballot numbers come from the clock, so advance it past the proposal.
+	if _, err := c.clock.NowAfter(causal.HLC(proposed.Number)); err != nil {
 		return GetResult{}, err
 	}
 	change, err := c.Change(ctx, ChangeRequest{

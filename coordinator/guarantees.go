@@ -36,8 +36,9 @@ func (c *Coordinator) GetWithToken(ctx context.Context, req GetRequest, token *s
 	if err != nil {
 		return result, err
 	}
-	// The token must list every observed version that is not known to be on a majority of the
-	// owners. If the token is too full for that, write the versions to a majority instead.
+	// The session token must list each observed version that is not known to be on a majority of
+	// the owners, so that later reads can search for it. If the token is too full for that, write
+	// the versions to a majority instead.
 	if !found.OnMajority && !token.CanList(req.Item, numAboveWatermark(found.State)) {
 		if err := c.writeBack(ctx, req, found.State, ring.Majority); err != nil {
 			return result, err
@@ -88,8 +89,9 @@ func (c *Coordinator) readForToken(
 	if err := c.catchUp(ctx, req, token, &found); err != nil {
 		return result, found, err
 	}
-	// catchUp found a newer state than the first read did. Write it back to R owners, because a
-	// strict read guarantees that later reads by other clients do not return an older state.
+	// catchUpToSession found a newer state than the first read did. Write it back to R owners,
+	// because a strict read guarantees that later reads by other clients do not return an older
+	// state.
 	if (req.Strict || ring.IsPerDatacenter(req.R)) && found.State.Digest() != result.State.Digest() {
 		err = c.writeBack(ctx, req, found.State, req.R)
 	}
@@ -97,30 +99,33 @@ func (c *Coordinator) readForToken(
 	return result, found, err
 }
 
-// readMajority reports whether a successful read has both guarantees of a strict majority read: its
-// result includes the states of a majority of the owners, and every later majority read will see
-// that result. agreed reports that the replicas returned the same state, and fallbacks is the
-// number of answers from fallbacks.
+// hasMajorityGuarantees reports whether a successful read has both guarantees of a strict majority
+// read: its result includes the states of a majority of the owners, and every later majority read
+// will see that result. agreed reports that the replicas returned the same state, and fallbacks is
+// the number of answers from fallbacks.
 func (r *inflightGet) readMajority(agreed bool, fallbacks int) bool {
 	if r.req.Strict && r.req.R == ring.Majority {
 		return true
 	}
-	// During a rebalance, fallbacks counts the answers in only one of the two ring layouts, so zero
-	// does not prove that only owners answered.
+	// During a rebalance, the fallbacks argument covers either the old or the new owners, not both.
+	// Zero then does not prove that only owners answered.
 	onlyOwners := r.req.Strict || fallbacks == 0 && r.pl.layoutOwnerSets == nil
 	return agreed && onlyOwners && includesMajority(r.req.R, r.pl.n)
 }
 
-// includesMajority reports whether every strict quorum of a level includes a majority of n owners.
+// includesMajority reports whether every strict quorum at the given consistency level includes a
+// majority of n owners.
 func includesMajority(level, n int) bool {
 	return !ring.IsLocal(level) && ring.RequiredResponses(level, n) > n/2
 }
 
-// catchUp merges the states of other replicas into found, until found reflects every version of the
-// item that the session has observed (see Token.Accepts).
+// catchUpToSession merges the states of other replicas into found, until found reflects every
+// version of the item that the session has observed (see Token.Accepts).
 func (c *Coordinator) catchUp(
 	ctx context.Context, req GetRequest, token *sessiontoken.Token, found *sessiontoken.ObservedState,
 ) error {
+	// The session token omits some observed versions that are on a majority of the owners. If found
+	// may be too old to reflect those, read from a majority.
 	if !token.CoversHorizon(*found) {
 		req.R, req.Strict, req.Explain = ring.Majority, true, false
 		got, err := c.Get(ctx, req)
@@ -139,7 +144,8 @@ func (c *Coordinator) catchUp(
 	return c.searchForSessionVersions(ctx, req, token, found)
 }
 
-// searchAnswer is a replica's answer to a read that was planned at the given epoch.
+// searchAnswer is a replica's answer to a read that looks for versions that a client session has
+// observed. epoch is the ring epoch with which the read was routed.
 type searchAnswer struct {
 	node  ring.NodeID
 	epoch uint64
@@ -147,9 +153,9 @@ type searchAnswer struct {
 	err   error
 }
 
-// searchForSessionVersions polls all owners and fallbacks and merges their states into found, until ctx ends or found
-// reflects every version of the item that the session has observed. It has at most one read in
-// flight per node.
+// searchForSessionVersions polls all owners and fallbacks and merges their states into found. It
+// stops when ctx ends or found reflects every version of the item that the client session has
+// observed. It has at most one read in flight per node.
 func (c *Coordinator) searchForSessionVersions(
 	ctx context.Context, req GetRequest, token *sessiontoken.Token, found *sessiontoken.ObservedState,
 ) error {
@@ -195,7 +201,8 @@ func (c *Coordinator) startSearchRead(
 	})
 }
 
-// writeBack sends the result of a read to the owners, and waits for a strict quorum at level.
+// writeBack sends the result of a read to the owners, and waits for a strict quorum at the given
+// consistency level.
 func (c *Coordinator) writeBack(ctx context.Context, req GetRequest, state causal.State, level int) error {
 	_, err := runWithReplanSync(ctx, c, func() (struct{}, error) {
 		return struct{}{}, c.writeBackOnce(ctx, req, state, level)
@@ -260,7 +267,9 @@ func (c *Coordinator) startPutWithToken(ctx context.Context, req PutRequest, don
 		}
 		switch {
 		case err != nil:
-		case result.IsDuplicate: // the version may have been replaced, or created under an older token
+		// An earlier attempt created the version, possibly with an older session token, and the
+		// version may have been overwritten since. Record the whole state, as for a read.
+		case result.IsDuplicate:
 			token.RecordRead(written, 0)
 		default:
 			token.RecordWrite(written, result.Version)
@@ -269,7 +278,8 @@ func (c *Coordinator) startPutWithToken(ctx context.Context, req PutRequest, don
 	})
 }
 
-// atLeastMajority returns a level that satisfies both level and a majority of n owners.
+// atLeastMajority returns a consistency level that is at least as strong as level and includes a
+// majority of n owners.
 func atLeastMajority(level, n int) int {
 	switch {
 	case includesMajority(level, n):
@@ -284,7 +294,7 @@ func atLeastMajority(level, n int) int {
 // placement from before the write.
 func (c *Coordinator) wroteMajority(req PutRequest, pl *placement, result PutResult) bool {
 	strict := req.Strict || ring.IsPerDatacenter(req.W)
-	if c.cluster.Epoch() != pl.epoch { // N may have changed
+	if c.cluster.Epoch() != pl.epoch { // the ring changed during the write, so pl.n may be outdated
 		return strict && slices.Contains([]int{ring.Majority, ring.EachQuorum, ring.All}, req.W)
 	}
 	return strict && includesMajority(req.W, pl.n) || !pl.epoch.Joint() && result.Received-result.Fallbacks > pl.n/2

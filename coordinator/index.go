@@ -16,8 +16,8 @@ type IndexReplicas interface {
 
 // IndexRequest requests up to Limit entries of a secondary index from each node.
 type IndexRequest struct {
-	Bucket, Index uint64
-	Group         int
+	Bucket, Index uint64 // IDs of the bucket and of its index
+	Group         int    // the bucket's replication group
 	Range         index.Range
 	Limit         int
 }

@@ -8,6 +8,7 @@ import (
 	"github.com/starling-db/starling/ring"
 )
 
+// indexQueryOpName is the operation name in the errors of an index query (QuorumError.Op).
 const indexOp = "query index"
 
 var errPartitionsExcluded = errors.New("the node is rebuilding or repairing some of its partitions")
@@ -16,13 +17,13 @@ var errPartitionsExcluded = errors.New("the node is rebuilding or repairing some
 // quorum.OwnerSet), and the read needs a quorum in all of them.
 type indexTally struct {
 	sets       []indexOwnerSet
-	setsByNode map[ring.NodeID][]int // positions in sets, for each node to contact
+	setsByNode map[ring.NodeID][]int // maps each node to contact to the indexes of the sets that contain it
 	pages      []IndexPage
 	causes     []NodeFailure
-	lastErr    error
+	lastErr    error // error of the most recent answer; nil if it succeeded
 }
 
-// indexOwnerSet is the progress of one owner set toward its quorum.
+// indexOwnerSet counts the answers from one group of a partition's owners that must reach a quorum.
 type indexOwnerSet struct {
 	quorum.Count
 	partition         uint32
@@ -45,7 +46,8 @@ func (s *indexOwnerSet) quorumError(kind error, causes []NodeFailure, err error)
 	return &QuorumError{Op: indexOp, Kind: kind, Count: s.Count, Datacenter: s.datacenter, Causes: causes, Err: err}
 }
 
-// planIndexRead returns an empty tally, or ErrTooFewLiveReplicas if any partition lacks a quorum.
+// planIndexRead determines the nodes and quorums that an index read needs. It returns
+// ErrTooFewLiveReplicas if any partition has too few live owners.
 func (c *Coordinator) planIndexRead(epoch *ring.Epoch, req IndexRequest, level int) (*indexTally, error) {
 	t := &indexTally{sets: make([]indexOwnerSet, 0, epoch.Partitions()), setsByNode: map[ring.NodeID][]int{}}
 	for p := range epoch.Partitions() {

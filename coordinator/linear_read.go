@@ -31,7 +31,7 @@ func (c *Coordinator) GetChosenState(ctx context.Context, req GetRequest) (GetRe
 	defer l.timer.Stop()
 	pause := backoff.Policy{Min: minBackoff, Max: maxBackoff}.Start()
 	timeout := backoff.Policy{Min: initialAttemptTimeout, Max: maxAttemptTimeout}.Start()
-	var prevBallot causal.Ballot // newest ballot of the previous attempt, which lacked a majority
+	var prevBallot causal.Ballot // highest ballot that the previous attempt found; it lacked a majority
 	for {
 		state, outcome, err := l.attempt(timeout.Next())
 		switch {
@@ -123,7 +123,7 @@ func (l *linearizableRead) attempt(timeout time.Duration) (state causal.State, o
 	if up := l.pl.usableReplicas(true); !l.pl.isMajority(func(replica int) bool { return up[replica] }) {
 		return state, noAgreement, l.quorumError(ErrTooFewLiveReplicas, nil)
 	}
-	l.votes = make(chan vote, 4*l.pl.numOwners) // sized for the votes of two broadcasts
+	l.votes = make(chan vote, 4*l.pl.numOwners) // two broadcasts, each with up to two deliveries per owner
 	var read register.Read[causal.State]
 	step := read.Begin(l.pl.isMajority)
 	numPending, deadline, attemptDeadline := 0, time.Now().Add(l.expectedLatency()), time.Now().Add(timeout)
@@ -150,7 +150,7 @@ func (l *linearizableRead) attempt(timeout time.Duration) (state causal.State, o
 			l.c.fetchEpochAndResendVote(l.ctx, l.pl, v, l.votes) // sends v to l.votes again when done
 			continue
 		case !ok && deadline.Before(attemptDeadline) && !l.pl.isMajority(l.answeredOwners.Has):
-			deadline = attemptDeadline // wait for a majority before completing a proposal
+			deadline = attemptDeadline // no majority has answered yet, so wait longer before the write-back
 			continue
 		case ok:
 			numPending--

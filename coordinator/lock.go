@@ -13,8 +13,8 @@ import (
 	"github.com/starling-db/starling/internal/workers"
 )
 
-// This file evaluates the steps of a transaction on one item, and makes single-item requests
-// respect locks. Package node/transaction implements the protocol across items.
+// This file locks and unlocks single items for transactions, and makes single-item requests respect
+// those locks. Package node/transaction implements the protocol across items.
 
 // TransactionStep turns a Change into one step of a transaction: locking or unlocking the item. The
 // zero value means an ordinary change. All steps are idempotent.
@@ -26,16 +26,18 @@ type TransactionStep struct {
 	Attempt causal.RequestID
 }
 
-// StepKind is the operation of a TransactionStep. Its values are part of the peer protocol.
+// TransactionStepKind is the operation of a TransactionStep. Its values are part of the peer
+// protocol.
 type StepKind uint8
 
 const (
-	// NoStep marks an ordinary change.
+	// NoStep marks an ordinary write, which neither locks nor unlocks the item.
 	NoStep StepKind = iota
 	// LockForWrite locks the item if the change's condition holds, and stores the change's write in
 	// the lock. It is refused as Locked, without waiting, if another attempt holds the lock.
 	LockForWrite
-	// LockForCheck is like LockForWrite, but stores no write.
+	// LockForCheck is like LockForWrite, but stores no write. It is for an item on which the
+	// transaction only checks a condition.
 	LockForCheck
 	// ApplyLock unlocks the item and applies the pending write, if the attempt holds the lock.
 	ApplyLock
@@ -64,11 +66,12 @@ var (
 	ErrLockUnresolved = errors.New("failed to resolve a transaction's lock on the item")
 )
 
-// lockPolling is the backoff for a write that is blocked by a lock. After each delay, the write
+// lockPollBackoff is the backoff for a write that is blocked by a lock. After each delay, the write
 // checks whether the lock's transaction has ended.
 var lockPolling = backoff.Policy{Min: 2 * time.Millisecond, Max: 100 * time.Millisecond}
 
-// evaluateStep is like evaluate, but for a change that locks or unlocks the item for a transaction.
+// evaluateTransactionStep is like evaluate, but for a change that locks or unlocks the item for a
+// transaction.
 func (ch *Change) evaluateStep(base causal.State, dot causal.Dot) evaluation {
 	held := base.Lock() != nil && base.Lock().Attempt == ch.Step.Attempt
 	switch kind := ch.Step.Kind; {
@@ -77,9 +80,9 @@ func (ch *Change) evaluateStep(base causal.State, dot causal.Dot) evaluation {
 	case kind == ReleaseLock && held:
 		return evaluation{decision: register.Apply, state: causal.ReleaseLock(base, dot.HLC)}
 	case kind == ApplyLock, kind == ReleaseLock:
-		// The attempt does not hold the lock in base, so there seems to be nothing to unlock. But
-		// base may be stale. Return Refuse rather than AlreadyApplied, because Refuse makes a
-		// majority confirm that base is the current state.
+		// base does not show this transaction's lock, so there seems to be nothing to unlock. But
+		// base may be a stale cached state. Return Refuse rather than AlreadyApplied: only Refuse
+		// makes the proposer read the current state from a majority before it replies.
 		return evaluation{decision: register.Refuse, state: base}
 	case held:
 		return evaluation{decision: register.AlreadyApplied, state: base}
@@ -100,7 +103,9 @@ func (ch *Change) evaluateLock(base causal.State, dot causal.Dot) evaluation {
 	plain := *ch
 	plain.Step, plain.Write.RequestID = TransactionStep{}, causal.RequestID{}
 	if _, present := lastVersion(base, dot.HLC); !present && ch.If.Kind == IfLatestSeen && ch.Write.Context.SawValue() {
-		plain.If.Kind = IfPresent // expiry keeps the dot, but a transaction must treat it as a delete
+		// The client read a value that is now gone, so the condition must fail. IfLatestSeen would
+		// still hold for an expired value, because expiration does not change the version's dot.
+		plain.If.Kind = IfPresent
 	}
 	result := plain.evaluate(base, dot, false)
 	if result.decision != register.Apply {

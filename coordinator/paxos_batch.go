@@ -13,10 +13,10 @@ import (
 
 // This file evaluates the changes of a Paxos round and builds their results.
 
-// evaluateBatch evaluates each change against the result of the previous one. The batch is
-// committed as a whole, so evaluateBatch returns the final state and the decision that requires the
-// most work (see decisionRank). It ignores the retry flag that package register passes, because
-// each change tracks its own earlier attempts.
+// evaluateBatch evaluates the round's writes in order, each against the state that the previous one
+// produced. Paxos commits them as one value, so evaluateBatch returns the final state and one
+// decision for all: the highest by decisionRank. It ignores the isRetry argument of
+// register.Evaluator, because each write tracks its own earlier attempts.
 func (r *paxosRound) evaluateBatch(base causal.State, _, _ bool) (register.Decision, causal.State) {
 	state, batchDecision := base.WithoutWatermarks(), register.AlreadyApplied
 	for _, w := range r.waiters {
@@ -101,15 +101,14 @@ func (r *paxosRound) completeWaiters(step register.Step[causal.State]) {
 	r.waiters = nil
 }
 
-// restoreProposedResult handles a change that looks like a duplicate of itself: a competing
-// coordinator completed the change's proposal, so the next attempt found the request ID already
-// recorded. If exactly that proposal is known to have taken effect, restoreProposedResult restores
-// the result that was computed for it.
+// restoreProposedResult corrects the result of a write that looks like a duplicate of itself. That
+// happens if a competing coordinator commits this node's Paxos proposal: this node's next attempt
+// then finds the request ID already recorded. restoreProposedResult restores the result that was
+// computed for the proposal.
 //
-// Another proposal of the same request may have taken effect instead: the change was proposed
-// several times, or is a retry, or may have been overtaken by a retry. The write may then have been
-// applied to a different value than this coordinator saw. In those cases the result reports the
-// stored version.
+// This is safe only if the request had no other proposal, which could have applied the write to a
+// different value. If the write was proposed several times, is a retry, or may have been overtaken
+// by a retry, the result reports the stored version instead.
 func (w *changeWaiter) restoreProposedResult() {
 	asProposed := w.decision == register.AlreadyRefused && w.proposedEvaluation.decision == register.RecordRefusal ||
 		w.decision == register.AlreadyApplied && w.proposedEvaluation.decision == register.Apply
@@ -144,8 +143,7 @@ func (w *changeWaiter) result() ChangeResult {
 	return out
 }
 
-// failWaiters answers the given waiters with an error and removes them from the round. cause may be
-// nil.
+// failWaiters fails the given writes and removes them from the Paxos round. cause may be nil.
 func (r *paxosRound) failWaiters(waiters []*changeWaiter, cause error) {
 	for _, w := range waiters {
 		w.done(ChangeResult{}, r.errorFor(w, cause))
@@ -205,8 +203,8 @@ func (r *paxosRound) errorFor(w *changeWaiter, cause error) error {
 	return failed
 }
 
-// failureCount returns the vote counts of the last Paxos message, for use in errors. If a majority
-// granted the message, only Live is set.
+// quorumCountForError returns the vote counts of the last Paxos message, for use in errors. If a
+// majority granted the message, only Live is set.
 func (r *paxosRound) failureCount() (count quorum.Count) {
 	count.Live = r.pl.numLive(true)
 	granted := r.granted

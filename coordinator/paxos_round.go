@@ -28,9 +28,9 @@ const (
 // drains the item's queue may use it.
 type paxosRound struct {
 	c                *Coordinator
-	key              string // identifies the item; see queueKey
-	queue            *changeQueue
-	waiters          []*changeWaiter // changes that have not been answered yet
+	key              string          // identifies the item; see queueKey
+	queue            *changeQueue    // the item's writes that are waiting for the next Paxos round
+	waiters          []*changeWaiter // this round's writes that have not been answered yet
 	proposer         *register.Change[causal.State]
 	backoff          backoff.Sequence
 	attemptTimeouts  backoff.Sequence
@@ -41,10 +41,10 @@ type paxosRound struct {
 	// lastMessage is the last message that was broadcast to the owners.
 	lastMessage register.Message[causal.State]
 	votes       chan vote         // responses to the last message sent
-	hints       *proposalHints    // owners that did not accept the last proposal
-	granted     quorum.ReplicaSet // owners that granted the last message
-	// prevGranted is the last nonempty value of granted. Errors report it when the current message
-	// has no grants yet.
+	hints       *proposalHints    // collects the owners that need a hint for the last proposal
+	granted     quorum.ReplicaSet // owners that promised or accepted in response to the last message
+	// prevGranted is the last nonempty value of granted. Errors report its count if no owner has
+	// granted the current message yet.
 	prevGranted        quorum.ReplicaSet
 	newerEpochOwners   quorum.ReplicaSet // owners that reported a newer epoch
 	causes             []NodeFailure     // latest error of each owner
@@ -72,7 +72,7 @@ func (r *paxosRound) run() {
 	defer r.timer.Stop()
 	prepared := r.c.preparedBallots.take(r.key)
 	if prepared != nil && causal.HLC(prepared.Ballot.Number) <= r.c.local.ClosedTimestamp() {
-		prepared = nil // all owners have about the same closed timestamp and would reject it
+		prepared = nil // the ballot is too old for this replica, and so probably for all owners
 	}
 	for len(r.waiters) > 0 {
 		newEpoch := r.attempt(prepared)
@@ -83,7 +83,7 @@ func (r *paxosRound) run() {
 	}
 }
 
-// attempt runs the protocol once, until the waiters are answered or the attempt fails. It returns
+// attempt runs Paxos once, until the round's writes are answered or the attempt fails. It returns
 // true if the ring has changed, in which case the caller should retry without backoff.
 func (r *paxosRound) attempt(prepared *preparedBallot) (newEpoch bool) {
 	if !r.beginAttempt() {
@@ -108,7 +108,8 @@ func (r *paxosRound) attempt(prepared *preparedBallot) (newEpoch bool) {
 		case v.epochAdvanced:
 			return true
 		case newestStaleEpochError(v.err) != nil && !r.newerEpochOwners.Has(v.replica):
-			r.newerEpochOwners = r.newerEpochOwners.With(v.replica) // fetchEpochAndResendVote redelivers the vote when done
+			// The owner has a newer ring epoch. Fetch it; v then arrives on r.votes a second time.
+			r.newerEpochOwners = r.newerEpochOwners.With(v.replica)
 			r.c.fetchEpochAndResendVote(r.waiters[0].ctx, r.pl, v, r.votes)
 			step = register.Step[causal.State]{}
 		default:
@@ -143,10 +144,11 @@ func (r *paxosRound) nextBallot() register.Ballot {
 	return r.c.ballots.next(max(r.c.clock.Peek(), causal.HLC(ballotNum).Next()))
 }
 
-// beginAttempt recomputes the placement and reports whether any waiters remain. It fails
-// timed-out and canceled waiters, so that nothing is proposed for them. If this node no longer owns
-// the item, it fails the waiters that only an owner may coordinate. If too few owners are up, it
-// fails the waiters that were never proposed.
+// beginAttempt looks up the item's current owners, fails the writes that cannot proceed, and
+// reports whether any writes remain. It fails:
+//   - timed-out and canceled writes, so that they are not proposed;
+//   - writes that only an owner may coordinate, if this node no longer owns the item;
+//   - writes that were never proposed, if too few owners are up.
 func (r *paxosRound) beginAttempt() bool {
 	item := &r.waiters[0].req
 	old := r.pl
@@ -202,7 +204,8 @@ func (r *paxosRound) send(m register.Message[causal.State]) {
 	r.c.broadcast(r.waiters[0].ctx, item, r.pl, m, r.votes, r.hints)
 }
 
-// awaitVote returns the next vote. ok is false if the deadline passes or no waiters remain.
+// awaitVote returns the next response from an owner. ok is false if the deadline passes or all of
+// the round's writes have failed. With a nil channel, it only waits.
 func (r *paxosRound) awaitVote(votes <-chan vote, deadline time.Time) (v vote, ok bool) {
 	for {
 		now := time.Now()
@@ -227,7 +230,8 @@ func (r *paxosRound) awaitVote(votes <-chan vote, deadline time.Time) (v vote, o
 	}
 }
 
-// failOverdue fails the waiters whose context has ended, both in this round and in the queue.
+// failOverdue fails the writes that were canceled or have timed out, both in this Paxos round and
+// in the item's queue.
 func (r *paxosRound) failOverdue(now time.Time) {
 	waiting, next := r.c.changeQueues.removeOverdue(r.queue, now)
 	overdueInRound, nextWaiter := overdueWaiters(r.waiters, now)

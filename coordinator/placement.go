@@ -23,11 +23,11 @@ type placement struct {
 	// rebalance, the list covers both the current and the next ring layout.
 	nodes           []ring.NodeID
 	numOwners       int
-	layoutOwnerSets []quorum.OwnerSet // the owners of each layout; nil unless rebalancing
+	layoutOwnerSets []quorum.OwnerSet // the old and the new owners during a rebalance; otherwise nil
 	// dcQuorums holds the owner sets for a per-datacenter consistency level. If it is set, it is
 	// used instead of layoutOwnerSets.
 	dcQuorums []datacenterQuorum
-	// health is parallel to nodes.
+	// health[i] is the health of nodes[i].
 	health    []Health
 	selfIndex int // index of this node in nodes, or -1
 }
@@ -37,8 +37,9 @@ func (c *Coordinator) itemPlacement(item causal.ItemKey, group int, avoid []ring
 	return c.tokenPlacement(item.Bucket, ring.TokenOf(item.Bucket, item.Partition), group, avoid)
 }
 
-// tokenPlacement computes a token's placement. It resolves the replication group again, because the
-// bucket's N may have started to change since the caller resolved it.
+// tokenPlacement returns the owners and fallbacks of a ring token, with their health. It resolves
+// the replication group again, because the bucket's N may have started to change since the caller
+// resolved it.
 func (c *Coordinator) tokenPlacement(bucket uint64, token ring.Token, group int, avoid []ring.NodeID) *placement {
 	pl := newPlacement(c.cluster.Epoch(), bucket, token, group)
 	pl.health = make([]Health, len(pl.nodes))
@@ -55,7 +56,7 @@ func (c *Coordinator) tokenPlacement(bucket uint64, token ring.Token, group int,
 	return pl
 }
 
-// newPlacement returns a token's placement at an epoch, without the health of its nodes.
+// newPlacement returns the owners and fallbacks of a ring token at an epoch, without their health.
 func newPlacement(epoch *ring.Epoch, bucket uint64, token ring.Token, group int) *placement {
 	pl := &placement{
 		token: token, partition: epoch.PartitionOf(token), group: epoch.Column(bucket, group), epoch: epoch,
@@ -123,18 +124,18 @@ type Route struct {
 	LocalFallback bool
 	// SlowNodes lists the nodes that have been responding late. They are tried last.
 	SlowNodes []ring.NodeID
-	NumLive   int
+	NumLive   int // number of replicas that could count toward the quorum
 	// Required and Datacenter are set by RouteByDatacenter. They describe the datacenter quorum
 	// that is hardest to reach.
 	Required   int
 	Datacenter string
 
-	cachedPlacement *placement // reused by a Put that follows immediately
+	cachedPlacement *placement // saves a Put that follows immediately from looking up the replicas again
 }
 
 // Route returns the nodes that may coordinate a write of the item. Owners are preferred because
 // they hold the item, so a version that they create builds on its known history. During a
-// rebalance, owners of either layout qualify, and owners of both come first. A sloppy write goes to
+// rebalance, old and new owners qualify, and nodes that are both come first. A sloppy write goes to
 // a fallback only if no owner is reachable.
 func (c *Coordinator) Route(item causal.ItemKey, group int, strict bool) Route {
 	pl := c.itemPlacement(item, group, nil)

@@ -22,8 +22,8 @@ type preparedBallot = register.PreparedBallot[causal.State]
 // of a limit, it replaces the old generation, which is dropped.
 type preparedCache struct {
 	mu         sync.Mutex
-	young, old map[string]*preparedBallot
-	youngBytes int // size of the states in young
+	young, old map[string]*preparedBallot // the two generations, keyed by queueKey(item)
+	youngBytes int                        // size of the states in young
 }
 
 // take removes and returns an item's prepared ballot, or nil. A ballot must never be used twice.
@@ -63,7 +63,7 @@ type ballotGenerator struct {
 	proposerID uint64
 
 	mu      sync.Mutex
-	highest uint64
+	highest uint64 // highest ballot number generated or observed
 }
 
 func (b *ballotGenerator) next(now causal.HLC) register.Ballot {

@@ -7,8 +7,8 @@ import (
 	"github.com/starling-db/starling/ring"
 )
 
-// planRead returns the candidates and the quorum plan for a read, or ErrTooFewLiveReplicas if too
-// few replicas are live.
+// planRead returns the nodes that a read may contact and the quorums that it needs, or
+// ErrTooFewLiveReplicas if too few replicas are live.
 func (c *Coordinator) planRead(
 	op string, pl *placement, level int, strict bool,
 ) ([]readCandidate, quorum.GetPlan, error) {
@@ -61,8 +61,8 @@ func (c *Coordinator) readCandidates(pl *placement, strict bool) (candidates []r
 			candidates = append(candidates, t)
 		}
 	}
-	// Fallbacks cannot confirm that an item is absent, so include one owner of each layout even if
-	// it is slow.
+	// Fallbacks cannot confirm that an item is absent, so include at least one owner, even a slow
+	// one. During a rebalance, include one of the old and one of the new owners.
 	for set := range max(1, len(pl.layoutOwnerSets)) {
 		inSet := func(t readCandidate) bool {
 			return pl.layoutOwnerSets == nil || pl.layoutOwnerSets[set].Replicas.Has(t.ownerIndex)

@@ -42,9 +42,9 @@ func (pl *placement) ownerSet(owners []ring.NodeID) quorum.OwnerSet {
 	return set
 }
 
-// requiredResponses returns how many owners of the current layout must answer at a consistency
-// level. A positive level is an explicit replica count, and is not capped at N. If the bucket's N
-// has dropped below that count since the request was admitted, the request is rejected.
+// requiredResponses returns how many owners (during a rebalance, old owners) must answer at a
+// consistency level. A positive level is an explicit replica count, and is not capped at N. If the
+// bucket's N has dropped below that count since the request was admitted, the request is rejected.
 func (pl *placement) requiredResponses(level int) int {
 	if level > 0 {
 		return level
@@ -60,8 +60,8 @@ func (pl *placement) putPlan(w int, strict bool) quorum.PutPlan {
 	}
 }
 
-// sortSharedOwnersFirst stably moves the nodes that are owners in both the current and the next
-// ring layout to the front.
+// sortOwnersInBothLayoutsFirst stably moves the nodes that are owners in both the current and the
+// next ring layout to the front.
 func (pl *placement) sortSharedOwnersFirst(owners []ring.NodeID) []ring.NodeID {
 	if pl.layoutOwnerSets == nil {
 		return owners
@@ -73,6 +73,8 @@ func (pl *placement) sortSharedOwnersFirst(owners []ring.NodeID) []ring.NodeID {
 	return owners
 }
 
+// bothLayoutsSortKey returns 0 if the node is in both, the set of nodes that are owners before and
+// after the rebalance. It returns 1 for all other nodes.
 func sharedOwnerRank(pl *placement, both quorum.ReplicaSet, id ring.NodeID) int {
 	if both.Has(slices.Index(pl.nodes, id)) {
 		return 0

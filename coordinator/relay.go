@@ -18,7 +18,7 @@ func (r *inflightPut) planRelays(sends []quorum.Send) map[int]int {
 		return nil
 	}
 	distance := r.c.datacenterDistanceFunc(r.pl.epoch)
-	relayByDC := make(map[string]int) // by datacenter
+	relayByDC := make(map[string]int) // maps a datacenter name to the replica index of its relay
 	var remote []int
 	for _, s := range sends {
 		id := r.pl.nodes[s.Replica]

@@ -112,16 +112,16 @@ type WriteToOwnersRequest struct {
 	W int
 }
 
-// WriteToOwners sends an item's state to all owners that are not down, in both layouts during a
-// rebalance, and waits for all of them. It fails unless W owners of each layout have the state on
-// disk. Fallbacks do not count, because the state comes from a hinted copy that may be deleted
+// WriteToOwners sends an item's state to all owners that are not down, and waits for all of them.
+// It fails unless W owners have the state on disk; during a rebalance, that means W old and W new
+// owners. Fallbacks do not count, because the state comes from a hinted copy that may be deleted
 // afterward.
 func (c *Coordinator) WriteToOwners(ctx context.Context, req WriteToOwnersRequest) error {
 	_, err := runWithReplanSync(ctx, c, func() (struct{}, error) { return struct{}{}, c.writeToOwnersOnce(ctx, req) })
 	return err
 }
 
-// writeToOwnersOnce makes one attempt, planned at one epoch.
+// writeToOwnersOnce makes one attempt, using the owners of the current ring epoch.
 func (c *Coordinator) writeToOwnersOnce(ctx context.Context, req WriteToOwnersRequest) error {
 	pl := c.itemPlacement(req.Item, req.Group, nil)
 	if ring.IsPerDatacenter(req.W) {
@@ -163,8 +163,9 @@ func (c *Coordinator) writeToOwnersOnce(ctx context.Context, req WriteToOwnersRe
 	return nil
 }
 
-// quorumShortfalls returns a {required, received} pair for each owner set that has too few
-// acknowledgments for level w. The requirement is capped at the size of the set.
+// quorumShortfalls returns a {required, received} pair for each group of owners (see
+// quorum.OwnerSet) that has too few acknowledgments for the consistency level w. The requirement is
+// capped at the size of the group.
 func (pl *placement) quorumShortfalls(acked []bool, w int) (shortfalls [][2]int) {
 	count := func(n, w int, include func(replica int) bool) {
 		got := 0

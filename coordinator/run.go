@@ -25,7 +25,7 @@ type requestLoop struct {
 	inFlight   int         // number of unanswered messages
 	replied    bool        // the caller has received its reply
 	abandoned  bool        // no more messages are sent or awaited
-	slowTimers []slowTimer // timers of sent messages, earliest first
+	slowTimers []slowTimer // when each contacted replica becomes overdue, earliest first
 	timeoutAt  time.Time   // scheduled timeout; zero if it must be recomputed
 
 	mu          sync.Mutex
@@ -46,9 +46,10 @@ type requestLoop struct {
 type requestHandler interface {
 	// onAnswer handles a replica's answer.
 	onAnswer(event)
-	// onSlow is called when a replica's slow timer expires, even if the replica has answered.
+	// onSlow is called when a replica's answer is due (see slowTimer), even if it has arrived.
 	onSlow(replica int)
-	// stalledLocally reports whether the request is waiting for this node rather than for replicas.
+	// stalledLocally reports whether the request is waiting for this node's memory quota rather
+	// than for replicas.
 	stalledLocally() bool
 	// checkOutcome reports whether the outcome is known, and returns the error if the request
 	// failed.
@@ -87,7 +88,7 @@ const (
 type slowTimer struct {
 	replica  int
 	deadline time.Time
-	timeout  time.Duration
+	timeout  time.Duration // the original duration, for restarting the timer
 }
 
 // begin initializes the event loop. The calling goroutine owns it and must call processEvents.

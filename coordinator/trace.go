@@ -25,15 +25,15 @@ type Trace struct {
 // TraceMessage describes one message to a replica and its outcome.
 type TraceMessage struct {
 	Node          ring.NodeID
-	Fallback      bool
-	HintFor       ring.NodeID
+	Fallback      bool        // Node is a fallback rather than an owner
+	HintFor       ring.NodeID // the owner that the fallback substitutes for
 	Hedged        bool
 	Action        string // "read", "digest", "range", "write", "relay", "write-back", "prepare", "accept"
 	SentAfter     time.Duration
 	AnsweredAfter time.Duration // zero if no answer arrived before the reply
 	Err           error
-	Versions      []causal.Dot // set only if the request had Explain set
-	Repaired      bool
+	Versions      []causal.Dot // versions sent or returned; set only if the request had Explain set
+	Repaired      bool         // the replica was stale and was sent a read repair
 }
 
 // traceRecorder records a request's messages until the client has its reply. Slow requests are
@@ -57,7 +57,7 @@ type traceEntry struct {
 	sentMicros, answeredMicros uint32 // offsets from the start; answeredMicros is 0 until answered
 	replica                    uint8
 	owner                      uint8 // the owner that a fallback substitutes for
-	causeIndex                 uint8 // 1-based index into the request's causes; 0 if none
+	causeIndex                 uint8 // 1-based index into the request's list of replica errors; 0 if none
 	action                     traceAction
 	hedged                     bool
 	repaired                   bool
@@ -97,8 +97,8 @@ func (r *traceRecorder) recordSend(m traceEntry) int {
 	return len(r.entries) - 1
 }
 
-// recordAnswer records an answer. cause is the 1-based index of its error in the request's causes,
-// or 0 on success.
+// recordAnswer records the answer to a message. handle is the result of recordSend. cause is a
+// 1-based index into the request's list of replica errors, or 0 on success.
 func (r *traceRecorder) recordAnswer(handle, cause int) {
 	if r.closed || handle < 0 {
 		return

@@ -15,7 +15,7 @@ type vote struct {
 	replica       int
 	answer        register.Answer[causal.State]
 	err           error
-	epochAdvanced bool // this node now has a newer ring epoch
+	epochAdvanced bool // set on the second delivery if this node now has a newer ring epoch
 }
 
 // isMajority reports whether the owners for which counted returns true form a majority. During a
@@ -24,8 +24,9 @@ func (pl *placement) isMajority(counted func(replica int) bool) bool {
 	return len(pl.majorityShortfalls(counted)) == 0
 }
 
-// majorityShortfalls returns a {required, received} pair for each owner set in which the counted
-// owners are not a majority.
+// majorityShortfalls checks whether the owners for which counted returns true form a majority. It
+// returns a {required, received} pair for each majority that is missing. A rebalance needs two
+// majorities: one of the old and one of the new owners.
 func (pl *placement) majorityShortfalls(counted func(replica int) bool) [][2]int {
 	got := make([]bool, pl.numOwners)
 	for replica := range got {
@@ -34,8 +35,8 @@ func (pl *placement) majorityShortfalls(counted func(replica int) bool) [][2]int
 	return pl.quorumShortfalls(got, ring.Majority)
 }
 
-// majoritySize returns the size of a majority. During a rebalance, it returns the maximum over both
-// layouts.
+// majoritySize returns the size of a majority of the owners. During a rebalance, it returns the
+// larger of the sizes for the old and the new owners.
 func (pl *placement) majoritySize() (need int) {
 	for _, set := range pl.majorityShortfalls(func(int) bool { return false }) {
 		need = max(need, set[0])
@@ -77,7 +78,7 @@ func (c *Coordinator) broadcast(
 	case m.Kind != register.Accept:
 	case owner:
 		send(pl.selfIndex)
-	default: // a non-owner has no vote, but its backup archive still needs the proposal
+	default: // this node is not an owner and cannot vote, but must still write the proposal to its backup log
 		c.replicas.Vote(msgCtx, c.self, req, func(register.Answer[causal.State], error) {})
 	}
 	for replica := range pl.numOwners {
@@ -109,8 +110,8 @@ type proposalHints struct {
 	epoch uint64
 
 	mu     sync.Mutex
-	chosen bool
-	owners []ring.NodeID
+	chosen bool          // a majority has accepted the proposal
+	owners []ring.NodeID // owners whose hints have not been stored yet
 }
 
 // add records an owner that needs a hint. It ignores this node, and nodes that reported a newer

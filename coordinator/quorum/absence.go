@@ -13,12 +13,13 @@ func (g *Get) MarkStillStreaming(replica int) {
 	}
 }
 
-// AbsenceUnconfirmed reports whether the get has no result because R replicas answered without the
-// item, but too few owners confirmed its absence.
+// AbsenceUnconfirmed reports whether the get has no result because it cannot prove that the item
+// does not exist. R replicas answered without the item, but they may be fallbacks or owners that
+// are still receiving their data.
 func (g *Get) AbsenceUnconfirmed() bool { return g.hasUnconfirmedEmptyQuorum() && g.verdict != Agreed }
 
-// hasUnconfirmedEmptyQuorum reports whether at least R replicas have answered, none has the item,
-// and the absence is not confirmed.
+// hasUnconfirmedEmptyQuorum reports whether at least R replicas have answered and none has the
+// item, but the owners have not confirmed that it does not exist (see absenceConfirmedBy).
 func (g *Get) hasUnconfirmedEmptyQuorum() bool {
 	if g.anyReplica(func(p *getReplica) bool { return p.countsTowardQuorum() && p.digest != emptyDigest }) {
 		return false

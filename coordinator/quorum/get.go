@@ -15,7 +15,7 @@ const (
 	ReadFull Kind = iota
 	// ReadDigest requests only the digest of the state.
 	ReadDigest
-	// WriteBack sends the merged state, to be stored durably.
+	// WriteBack is a blocking read repair: it sends the merged state, to be stored durably.
 	WriteBack
 )
 
@@ -42,8 +42,9 @@ type GetPlan struct {
 	// NumOwners is the number of leading candidates that are owners. The rest are fallbacks. Only
 	// an owner can confirm that an item is absent, because a fallback holds only hinted writes.
 	NumOwners int
-	// OwnerSets lists the owner sets if there are several, each with its candidates, N and R. Every
-	// rule about R then applies to each set. If it is empty, all candidates form one set.
+	// OwnerSets is set if the get needs a quorum in several groups of owners: the old and new
+	// owners during a rebalance, or the owners in each datacenter. Each set has its own candidates,
+	// N and R. If OwnerSets is empty, all candidates form one set.
 	OwnerSets []OwnerSet
 }
 
@@ -54,8 +55,8 @@ func (p GetPlan) ShouldReject() (Count, bool) {
 	return count, count.Live < count.Required
 }
 
-// WorstSet returns the index of the owner set that is farthest from its quorum. ShouldReject
-// returns the counts of that set.
+// WorstSet returns the index in OwnerSets of the group of owners that is farthest from its quorum.
+// ShouldReject returns the counts of that group.
 func (p GetPlan) WorstSet() int {
 	set, _ := p.worstSet()
 	return set
@@ -79,10 +80,10 @@ type Get struct {
 	replicas         []getReplica
 	verdict          GetVerdict
 	writeBackStarted bool
-	resultDigest     causal.Digest // digest of the result; set on Agreed or by StartWriteBack
+	resultDigest     causal.Digest // digest of the result; set once replicas agree or by StartWriteBack
 }
 
-// getReplica is the state of one candidate.
+// getReplica tracks the messages to and from one replica that a get may contact.
 type getReplica struct {
 	asked           bool // a read was sent at some point
 	reading         bool // a read is in flight
@@ -93,7 +94,7 @@ type getReplica struct {
 	digest          causal.Digest // digest in the latest answer
 	hasFullState    bool          // the latest answer included the state
 	failed          bool          // a read or write-back failed, so the answer does not count
-	hasResult       bool          // the replica is known to hold the result
+	hasResult       bool          // the replica is known to store the state that the get returns
 	writeBackStatus writeStatus
 
 	stillStreaming bool // the replica is an owner that is still receiving its data
@@ -124,8 +125,9 @@ func (g *Get) Start() []Action {
 	return actions
 }
 
-// initialReplicas greedily selects the replicas to contact first. It prefers owners that belong to
-// several owner sets, so that a read during a rebalance needs few extra messages.
+// initialReplicas greedily selects the replicas to contact first. It prefers owners that count
+// toward several quorums (see OwnerSet), so that a read during a rebalance needs few extra
+// messages.
 func (g *Get) initialReplicas() (chosen ReplicaSet) {
 	var have setCounts
 	for {
@@ -150,7 +152,7 @@ func (g *Get) nextCandidate(wanted setMask, excluded ReplicaSet) int {
 		}
 		score := g.sets.numContaining(wanted, replica)
 		if score > 0 && replica < g.plan.NumOwners {
-			score += MaxOwnerSets // outranks any fallback
+			score += MaxOwnerSets // exceeds any fallback's score, so owners are preferred
 		}
 		if score > bestScore {
 			best, bestScore = replica, score
@@ -246,8 +248,9 @@ func (g *Get) contactSubstitute(replica int, kind Kind) []Action {
 	return actions
 }
 
-// requestAbsenceConfirmation sends a full read to the next candidate if R replicas lack the item,
-// the absence is unconfirmed, and every read in flight is overdue.
+// requestAbsenceConfirmation handles the case that R replicas lack the item, but the owners have
+// not confirmed that it does not exist. It returns a full read for the next uncontacted replica,
+// unless a read that is not yet overdue is in flight.
 func (g *Get) requestAbsenceConfirmation() []Action {
 	next := slices.IndexFunc(g.replicas, func(p getReplica) bool { return !p.asked })
 	if g.verdict != ReadPending || next < 0 || !g.hasUnconfirmedEmptyQuorum() ||
@@ -291,9 +294,9 @@ func (g *Get) haveState(d causal.Digest) bool {
 	return g.anyReplica(func(p *getReplica) bool { return p.countsTowardQuorum() && p.digest == d && p.hasFullState })
 }
 
-// updateVerdict moves the verdict out of ReadPending if possible. Any R matching answers suffice,
-// even if others differ. R owners intersect every write quorum (R+W>N), and they also intersect the
-// N-R+1 owners that hold the result of an earlier read.
+// updateVerdict decides the outcome of a pending read, if the answers allow it. Any R matching
+// answers suffice, even if others differ. R owners overlap every write quorum (R+W>N). They also
+// overlap the N-R+1 owners to which an earlier read has written back its result.
 //
 // A digest counts only once some replica has returned the matching full state. If the digests
 // differ, the caller can then merge the states of R replicas. Absence must be confirmed by an
@@ -356,9 +359,9 @@ func (g *Get) IsPartOfResult(replica int) bool {
 // Verdict returns the current verdict.
 func (g *Get) Verdict() GetVerdict { return g.verdict }
 
-// WorstSetProgress returns the progress of the owner set that is farthest from its quorum, like
-// Put.WorstSetProgress. It counts answers before StartWriteBack is called, and the replicas that
-// hold the merged state afterward.
+// WorstSetProgress returns the counts of the [OwnerSet] that is farthest from its quorum. Before
+// StartWriteBack is called, it counts the replicas that have answered. Afterward, it counts the
+// replicas that store the merged state.
 func (g *Get) WorstSetProgress() Count {
 	_, count := g.sets.farthestFromQuorum(g.ProgressForSet)
 	return count

@@ -8,11 +8,12 @@ type ReplicaDigest struct {
 	Digest  causal.Digest
 }
 
-// NewGetFromAnswers returns a Get that skips the read phase, because the caller has already
-// collected full states from at least R replicas of each owner set. Range reads use it to write
-// back the items of a page. The result is the merge of all answers, even if R of them agree. The
-// verdict is therefore Conflict if any digests differ, unless there is a single owner set with R =
-// 1.
+// NewGetFromAnswers returns a Get that skips the read phase, because the caller already has full
+// states from a read quorum. Range reads use it for read repair of the items in a page.
+//
+// The result is the merge of all answers, even if R of them agree. Any difference between the
+// digests therefore yields the verdict Conflict, which calls for a write-back. The exception is a
+// read with R=1 and a single [OwnerSet], which needs no write-back.
 func NewGetFromAnswers(plan GetPlan, answers []ReplicaDigest) *Get {
 	g := NewGet(plan)
 	g.Start()
@@ -110,9 +111,9 @@ func (p *getReplica) canWriteBack() bool {
 	return !p.failed && !p.hasResult && p.writeBackStatus == writeNotSent
 }
 
-// nextWriteBackTarget picks the next write-back target in the unsatisfied sets. It prefers replicas
-// that have answered, then uncontacted ones, then unresponsive ones. Among equals, it prefers the
-// replica that belongs to more of these owner sets.
+// nextWriteBackTarget picks the next replica to receive the merged state. unsatisfied holds the
+// owner sets (see OwnerSet) that need more copies. It prefers replicas that have answered, then
+// uncontacted ones, then unresponsive ones. Ties go to the replica that is in more of those sets.
 func (g *Get) nextWriteBackTarget(unsatisfied setMask) int {
 	best, bestScore := -1, 0
 	for replica := range g.replicas {

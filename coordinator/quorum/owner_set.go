@@ -8,13 +8,14 @@ import "math/bits"
 type OwnerSet struct {
 	// N is the replication factor of the set.
 	N int
-	// QuorumSize is the quorum size: W for a put, R for a get.
+	// QuorumSize is W for a put and R for a get.
 	QuorumSize int
-	// MinHolders is the number of replicas that must hold the merged state of a get. Zero means
-	// N-QuorumSize+1, or 1 if QuorumSize is 1.
+	// MinHolders applies to a get whose replicas disagree. It is the number of replicas that must
+	// store the merged state before the get returns. Zero means N-QuorumSize+1, or 1 if QuorumSize
+	// is 1.
 	MinHolders int
-	// Replicas are the members: for a put, the owners; for a get, the candidates that are owners or
-	// substitute for one.
+	// Replicas holds the members of the set. For a put, they are the owners. For a get, they also
+	// include the fallbacks that substitute for those owners.
 	Replicas ReplicaSet
 }
 
@@ -48,7 +49,7 @@ func firstNReplicas(n int) ReplicaSet { return 1<<max(0, n) - 1 }
 // layouts, which gives 2 × 7 sets.
 const MaxOwnerSets = 14
 
-// setCounts holds one counter per owner set.
+// ownerSetCounts holds one counter per owner set.
 type setCounts [MaxOwnerSets]int8
 
 func (t setCounts) plus(u setCounts) setCounts {
@@ -58,7 +59,7 @@ func (t setCounts) plus(u setCounts) setCounts {
 	return t
 }
 
-// setMask is a bit set of owner set indexes.
+// ownerSetMask is a bit set of owner set indexes.
 type setMask uint16
 
 // ownerSets lists the owner sets of a request. It is never empty.

@@ -5,20 +5,20 @@ import "slices"
 // PutPlan is the input of a put. Replica indexes refer to the eligible coordinators in preference
 // list order: first the owners, then the fallbacks.
 type PutPlan struct {
-	// N is the number of owners. During a rebalance, it covers the owners of both layouts. If Up is
-	// shorter than N, all replicas are owners.
+	// N is the number of owners. During a rebalance, it counts both the old and the new owners. If
+	// Up is shorter than N, all replicas are owners.
 	N int
 	// W is the number of owners that must acknowledge, at least 1. OwnerSets overrides it.
 	W int
-	// OwnerSets lists the owner sets if there are several (one per layout or datacenter), each with
-	// its own W. The put succeeds when every set has reached its W. If it is empty, all owners form
-	// one set.
+	// OwnerSets is set if the put needs a quorum in several groups of owners: the old and new
+	// owners during a rebalance, or the owners in each datacenter. The put succeeds when every set
+	// has reached its own W. If OwnerSets is empty, all owners form one set.
 	OwnerSets []OwnerSet
 	// Strict disables fallbacks.
 	Strict bool
 	// Up reports for each replica whether it is usable.
 	Up []bool
-	// Self is the coordinator's own index. It is usable regardless of Up.
+	// Self is the coordinator's own replica index. That replica is usable regardless of Up.
 	Self int
 	// Datacenters holds an arbitrary datacenter ID for each replica, or is nil if there is one
 	// datacenter. Fallbacks in the owner's datacenter are preferred.
@@ -34,7 +34,8 @@ type PutPlan struct {
 // an owner should coordinate instead.
 func (p PutPlan) ShouldReject() (Count, bool) { return NewPut(p).ShouldReject() }
 
-// ShouldReject is like PutPlan.ShouldReject. It is valid only before any event is reported.
+// ShouldReject reports whether the put must be rejected without writing anything; see
+// PutPlan.ShouldReject. It is valid only before the first call of Ack, MarkFailed or MarkSlow.
 func (p *Put) ShouldReject() (Count, bool) {
 	count := p.WorstSetProgress()
 	return count, count.Live < count.Required || !p.isInFlight(p.self)
@@ -69,10 +70,10 @@ type Send struct {
 type Put struct {
 	sets            ownerSets
 	numOwners       int
-	writes          []replicaWrite // per replica
-	self            int            // PutPlan.Self
-	datacenters     []int          // PutPlan.Datacenters
-	unusedFallbacks []int          // unused fallbacks, in order of preference
+	writes          []replicaWrite // progress of each write, by replica index
+	self            int            // the coordinator's own replica index
+	datacenters     []int          // datacenter ID of each replica; nil if there is one datacenter
+	unusedFallbacks []int          // replica indexes, in order of preference
 	initialSends    []Send
 }
 
@@ -115,9 +116,9 @@ func NewPut(plan PutPlan) *Put {
 	return p
 }
 
-// nextUncoveredOwner returns an owner that is down and has no fallback yet, or -1 if there is none.
-// There may be too few fallbacks for all such owners. It therefore scores each owner by how many of
-// its owner sets still lack a quorum, and returns the first owner with the highest score.
+// nextOwnerNeedingFallback returns an owner that is down and has no fallback yet, or -1 if there is
+// none. There may be too few fallbacks for all such owners. It therefore scores each owner by how
+// many of its owner sets still lack a quorum, and returns the first owner with the highest score.
 func (p *Put) nextUncoveredOwner() int {
 	var live setCounts
 	for owner := range p.numOwners {
@@ -152,8 +153,9 @@ func (p *Put) Ack(replica int) []Send {
 	return nil
 }
 
-// MarkFailed reports that a write failed or was abandoned. The next fallback substitutes for the
-// same owner, even after the verdict, so that an acknowledged write ends up on N nodes.
+// MarkFailed reports that a write failed or was abandoned. It returns a write to the next fallback,
+// which substitutes for the same owner. It does so even if the put has already succeeded, so that
+// an acknowledged write ends up on N nodes.
 func (p *Put) MarkFailed(replica int) []Send {
 	if !p.isInFlight(replica) {
 		return nil
@@ -191,7 +193,7 @@ func (p *Put) assignFallback(owner int) []Send {
 		return nil
 	}
 	at := 0
-	if p.unusedFallbacks[0] != p.self { // the coordinator's own copy must count for some owner
+	if p.unusedFallbacks[0] != p.self { // a coordinator that is a fallback goes first, so that its copy counts
 		at = PickFallback(p.unusedFallbacks, p.datacenters, owner)
 	}
 	replica := p.unusedFallbacks[at]
@@ -232,8 +234,9 @@ func (p *Put) ownerHasStatus(owner int, status writeStatus) bool {
 	return slices.ContainsFunc(p.writes, func(c replicaWrite) bool { return c.status == status && c.owner == owner })
 }
 
-// Verdict returns the current verdict. PutSucceeded and PutFailed are final, because
-// acknowledgments are never revoked and a fallback only replaces a copy that was in flight.
+// Verdict returns the status of the put. PutSucceeded is final because acknowledgments are never
+// revoked. PutFailed is final because a new fallback only replaces a write that was in flight, and
+// so never raises the number of possible acknowledgments.
 func (p *Put) Verdict() Verdict {
 	switch count := p.WorstSetProgress(); {
 	case count.Received >= count.Required:

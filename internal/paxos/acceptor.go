@@ -18,7 +18,7 @@ type Acceptor struct {
 	self             ring.NodeID
 	openInstance     Instance
 	lastDecidedValue []byte // value chosen in the previous instance
-	record           Record // state of the open instance; zero until the first promise
+	record           Record // promise and accepted value in openInstance; zero until the first promise
 }
 
 // NewAcceptor returns the acceptor for node self. open is the instance to vote in; the node must
@@ -91,8 +91,8 @@ func (a *Acceptor) RecordDecision(next Instance, value []byte) {
 // OpenInstance returns the instance in which the acceptor currently votes.
 func (a *Acceptor) OpenInstance() Instance { return a.openInstance }
 
-// AcceptedValue returns the value accepted in the open instance, or nil. The caller must not modify
-// it.
+// AcceptedValue returns the value accepted in the Paxos instance in which the acceptor currently
+// votes, or nil. The caller must not modify it.
 func (a *Acceptor) AcceptedValue() []byte {
 	if a.record.Accepted.IsZero() {
 		return nil

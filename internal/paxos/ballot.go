@@ -7,7 +7,7 @@ import (
 	"github.com/starling-db/starling/ring"
 )
 
-// maxCounter is the highest valid ballot counter. It is low enough that incrementing a received
+// maxBallotCounter is the highest valid ballot counter. It is low enough that incrementing a received
 // counter cannot overflow.
 const maxCounter = 1 << 62
 

@@ -9,7 +9,7 @@ import (
 // Instance identifies one run of Paxos and its acceptors. It is immutable.
 type Instance struct {
 	number    uint64
-	acceptors []ring.NodeID // sorted
+	acceptors []ring.NodeID // sorted by node ID
 }
 
 // NewInstance returns an instance with the given number, which starts at 1, and acceptors, which
@@ -52,7 +52,7 @@ func (in Instance) index(id ring.NodeID) int {
 	return -1
 }
 
-// tally counts votes by acceptor index, ignoring duplicates.
+// voteCounter counts votes by acceptor index, ignoring duplicates.
 type tally struct {
 	voted []bool
 	count int

@@ -17,8 +17,8 @@ const (
 	Prepare
 	// Accept means send an accept request for Ballot and Value to each node in To.
 	Accept
-	// SendDecision means send the previous instance's decision to each node in To, and keep
-	// waiting.
+	// SendDecision means that the acceptors in To are behind. Send them the value chosen in the
+	// previous Paxos instance, and keep waiting.
 	SendDecision
 	// BackOff means that the attempt failed. Pause and then call Start again, unless a late reply
 	// finishes the proposer first. Ballot is the preempting ballot, or zero after a timeout.
@@ -64,7 +64,7 @@ const (
 type Proposer struct {
 	self     ring.NodeID
 	instance Instance
-	ownValue []byte
+	ownValue []byte // the value passed to NewProposer
 
 	phase           phase
 	ballot          Ballot

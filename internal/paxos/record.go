@@ -7,9 +7,9 @@ import (
 	"github.com/starling-db/starling/internal/strict"
 )
 
-// MaxValueBytes is the maximum size of a Paxos value, which is an encoded ring epoch. The worst
-// case takes 10 MB: an epoch in the middle of a rebalance (so it has two ring layouts), with 65,536
-// partitions, 4,096 members, an incompressible ownership history and epoch numbers up to 2^34.
+// MaxValueBytes is the maximum size of a Paxos value, which is an encoded ring epoch. The largest
+// epoch takes 10 MB. It has two ring layouts (because of a rebalance), 65,536 partitions, 4,096
+// members, incompressible records of past ownership changes, and epoch numbers up to 2^34.
 const MaxValueBytes = 12 << 20
 
 // Record is an acceptor's durable state for the instance in which it currently votes. The zero

@@ -27,9 +27,8 @@ const (
 // yield RecordRefusal instead of Refuse.
 type Evaluator[V any] func(base V, empty, isRetry bool) (Decision, V)
 
-// QuorumFunc reports whether a set of the item's owners forms a majority. The predicate counted
-// defines the set. During a rebalance, the set must include a majority of both the old and the new
-// owners.
+// QuorumFunc reports whether the owners for which counted returns true form a majority. During a
+// rebalance, they must include a majority of both the old and the new owners.
 type QuorumFunc func(counted func(replica int) bool) bool
 
 // Message is a request that the coordinator broadcasts to all owners.
@@ -47,12 +46,13 @@ const (
 	NoMessage Kind = iota
 	// Query reads the register without modifying it.
 	Query
-	// Prepare and Accept invoke the Register methods of the same names.
+	// Prepare and Accept are the two phases of Paxos; see Register.Prepare and Register.Accept.
 	Prepare
 	Accept
 )
 
-// Answer is an owner's response: its register, and whether it granted the request.
+// Answer is an owner's response to a Paxos message: whether it granted the request, and its
+// acceptor state for the item (see Register).
 type Answer[V any] struct {
 	Granted bool
 	Register[V]
@@ -68,7 +68,7 @@ type PreparedBallot[V any] struct {
 	Epoch  uint64
 	Ballot Ballot
 	Value  V
-	Empty  bool // the quorum had no value
+	Empty  bool // the item had no value on the owners that promised Ballot
 }
 
 // Step is the coordinator's next action. The zero value means to wait for more answers.
@@ -94,12 +94,12 @@ type Change[V any] struct {
 	// isRetry reports that an earlier attempt, by any coordinator, may still take effect.
 	isRetry bool
 
-	epoch    uint64
+	epoch    uint64 // ring epoch of the current attempt
 	ballot   Ballot
-	phase    Kind
-	value    V // the proposed value
+	phase    Kind // kind of the last message sent: Prepare or Accept
+	value    V    // the proposed value
 	decision Decision
-	answers  map[int]Answer[V]
+	answers  map[int]Answer[V] // answers to the last message, by replica index
 }
 
 // NewChange returns a Change. isRetry reports that the request was sent before, to any node.
@@ -165,8 +165,9 @@ func (c *Change[V]) quorumPossible(granted func(int) bool) bool {
 	})
 }
 
-// stepForDecision returns the step that follows the Evaluator's decision. base and empty are the
-// Evaluator's inputs, and value is its output. agreed is true if a quorum has accepted base.
+// stepForDecision returns the coordinator's next action once the write's condition is evaluated.
+// base is the item's current value, empty reports that it has none, and value is the new value.
+// agreed is true if a quorum has accepted base.
 func (c *Change[V]) stepForDecision(decision Decision, value, base V, empty, agreed bool) Step[V] {
 	if c.decision = decision; decision == Apply || decision == RecordRefusal {
 		// Even if this attempt fails, an owner may store the proposal and another coordinator may

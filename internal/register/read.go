@@ -4,7 +4,7 @@ package register
 // disrupt concurrent changes.
 type Read[V any] struct {
 	quorum        QuorumFunc
-	answers       map[int]Answer[V]
+	answers       map[int]Answer[V] // latest answer of each owner, by replica index
 	writeBackSent bool
 }
 

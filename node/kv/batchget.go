@@ -38,7 +38,7 @@ func (s *Service) BatchGet(ctx context.Context, req *pb.BatchGetRequest) (*pb.Ba
 		item, err := budget.read(get)
 		if used := budget.bytes(); used > admission.LargeMessageBytes &&
 			!s.gate.TryReserveMemory(ctx, 1<<bits.Len(uint(used))) {
-			budget.markFull() // the client requests the remaining keys again
+			budget.markFull() // the memory quota is exhausted; the client requests the remaining keys again
 		}
 		if err != nil {
 			resp.Results[i] = &pb.BatchGetResult{Result: &pb.BatchGetResult_Error{Error: s.itemStatus(err)}}
@@ -54,7 +54,7 @@ func (s *Service) BatchGet(ctx context.Context, req *pb.BatchGetRequest) (*pb.Ba
 			read(i, func() (*pb.GetResponse, error) { return item, nil })
 		}
 	}
-	budget.resetEstimate() // the remaining items may be the large ones
+	budget.resetEstimate() // the batched read skips large items, so the remaining ones may be larger
 	// readItem reads key i. It returns true if the item is large and ctx forbids large reads (see
 	// admission.WithoutLargeReads).
 	readItem := func(ctx context.Context, i int) (tooLarge bool) {
@@ -79,7 +79,7 @@ func (s *Service) BatchGet(ctx context.Context, req *pb.BatchGetRequest) (*pb.Ba
 	return resp, nil
 }
 
-// getTogether reads the keys of req with Coordinator.GetBatch. It returns one entry per key, in
+// tryBatchedRead reads the keys of req with Coordinator.GetBatch. It returns one entry per key, in
 // order. A nil entry means that the caller must read that key with Get. If any key is invalid, all
 // entries are nil.
 func (s *Service) getTogether(ctx context.Context, req *pb.BatchGetRequest) []*pb.GetResponse {

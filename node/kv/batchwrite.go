@@ -94,9 +94,9 @@ type writeBatch struct {
 	common *write
 
 	writes  []coordinator.BatchWrite
-	indexes []int // parallel to writes: the position of each in the request
-	// wildcards holds indexes into writes. These writes replace all existing versions, so
-	// resolveWildcards must first read their causal contexts.
+	indexes []int // indexes[i] is the position of writes[i] in the request
+	// wildcards lists the positions in writes of the writes that replace all existing versions (see
+	// wildcardContext). resolveWildcards must read those items to obtain their causal contexts.
 	wildcards []int
 	outcomes  []writeOutcome // one per item of the request
 }
@@ -123,12 +123,13 @@ func (s *Service) newWriteBatch(ctx context.Context, bucket string, o *pb.WriteO
 	}
 	found, err := s.buckets.Bucket(ctx, bucket)
 	if err == nil && found.Policy != causal.Linear && found.Policy != causal.Counter {
-		b.common, _ = s.checkWriteOptions(found, o) // the single-item path reports an error
+		b.common, _ = s.checkWriteOptions(found, o) // on error, common stays nil and each item reports the error
 	}
 	return b, nil
 }
 
-// addPut adds the request's item at index i, unless it must be executed like a single request.
+// addPut queues the put at index i of the request for PutBatch. It leaves a put that is invalid or
+// keeps the item's TTL to runRemaining.
 func (b *writeBatch) addPut(i int, item *pb.BatchPutItem) {
 	if b.common == nil || b.s.checkValueSize(len(item.GetValue())) != nil {
 		return
@@ -162,7 +163,7 @@ func (b *writeBatch) add(i int, key *pb.ItemKey, token, requestID []byte, conten
 	b.writes, b.indexes = append(b.writes, coordinator.BatchWrite{Item: w.key, Write: w.Write}), append(b.indexes, i)
 }
 
-// run executes the writes that were added.
+// run executes the queued writes with Coordinator.PutBatch and records their outcomes.
 func (b *writeBatch) run(ctx context.Context) {
 	if b.resolveWildcards(ctx); len(b.writes) == 0 {
 		return
@@ -228,9 +229,9 @@ func (b *writeBatch) resolveWildcards(ctx context.Context) {
 	b.writes, b.indexes = b.writes[:kept], b.indexes[:kept]
 }
 
-// runRemaining concurrently executes the incomplete items like single requests. request returns
-// the single request for an item. Under a memory limit, writes to large stored items run in sequence,
-// because the request's quota covers only one of them.
+// runRemaining concurrently executes the items that PutBatch did not complete, each as a separate
+// Put or Delete. request(i) builds the request for item i. Under a memory limit, writes to large
+// stored items run in sequence, because the batch's memory quota covers only one of them.
 func (b *writeBatch) runRemaining(ctx context.Context, request func(i int) *pb.Forward) {
 	var remaining []int
 	for i := range b.outcomes {
@@ -279,10 +280,10 @@ func (b *writeBatch) retry(
 		req.GetDelete().RequestId, req.GetDelete().Context = id, token
 	}
 	b.s.dispatchWrite(ctx, &w, req, func(resp *pb.PutResponse, err error) {
-		// Repeated tells the client that it has sent this request before. Here the earlier attempt
-		// was this node's own (PutBatch skips client retries), so clear the flag. The exception is
-		// a version with a TTL that has since been replaced: its expiration time is unknown, so the
-		// flag must remain.
+		// Repeated means that the client has sent this request before. Here the earlier attempt
+		// came from this node's PutBatch (which skips client retries), so clear the flag. Keep it
+		// only if the write had a TTL and has since been overwritten. Its expiration time is then
+		// unknown, and without the flag the response would suggest that it never expires.
 		if err == nil && (w.TTL == 0 || resp.GetExpiresAtMs() != 0) {
 			resp.Repeated = false
 		}

@@ -220,7 +220,7 @@ func (s *Service) startLinearizableWrite(
 	if len(context) > 0 && !bytes.Equal(context, wildcardContext) {
 		m.Condition = &pb.Condition{Is: &pb.Condition_Context{Context: context}}
 	}
-	m.Again = len(m.GetRequestId()) > 0
+	m.Again = len(m.GetRequestId()) > 0 // Again is the API's retry flag
 	s.startChange(ctx, m, func(resp *pb.ChangeResponse, err error) {
 		switch {
 		case err != nil:

@@ -14,7 +14,7 @@ import (
 )
 
 // resolveRequestLevel resolves a request's consistency level as resolveLevel does. It also rejects
-// a local level if the request names a datacenter other than this node's.
+// LocalOne and LocalQuorum if the request names a datacenter other than this node's.
 func (s *Service) resolveRequestLevel(
 	param string, c *pb.Consistency, def, replicas int, datacenter string,
 ) (int, error) {

@@ -22,7 +22,7 @@ func (s *Service) Increment(ctx context.Context, req *pb.IncrementRequest) (_ *p
 	if err != nil {
 		return nil, err
 	}
-	req.BucketId = w.bucket.ID // a remote coordinator must write to the bucket that the response names
+	req.BucketId = w.bucket.ID // if the bucket is recreated, a forwarded write must not go to the new one
 	written, err := workers.Await(func(done func(*pb.PutResponse, error)) {
 		s.dispatchWrite(ctx, w, &pb.Forward{Request: &pb.Forward_Increment{Increment: req}}, done)
 	})
@@ -57,9 +57,9 @@ func (s *Service) parseIncrement(ctx context.Context, req *pb.IncrementRequest) 
 // parseTally returns the tally in req: one writer's running total for the counter. id is the
 // request ID.
 //
-// The writer's timestamp may be at most CounterWriterLifetime after the timestamp of id. The store
-// rejects request IDs that are older than the retry window, so this check limits how long a writer
-// can be used.
+// A writer's ID contains its expiration time, which may be at most CounterWriterLifetime after the
+// timestamp of id. The store rejects request IDs that are older than the retry window, so this
+// check limits how long a writer can be used.
 func parseTally(req *pb.IncrementRequest, id causal.RequestID) (causal.Tally, error) {
 	if len(req.GetWriter()) == 0 && req.GetSequence() == 0 {
 		return causal.Tally{Writer: id, Sequence: 1, Total: req.GetTotal()}, nil

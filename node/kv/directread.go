@@ -16,10 +16,10 @@ import (
 	"github.com/starling-db/starling/ring"
 )
 
-// tryCachedRead is the non-blocking fast path of startDirectRead, for small items in the cache. It
-// runs synchronously on the session's reader goroutine, so it does not count against the
-// concurrency limits and needs no deadline. If ok is false, the caller must fall back to
-// startDirectRead.
+// tryCachedRead is the non-blocking fast path of a client-coordinated read, for small items in the
+// cache. It runs synchronously on the goroutine that reads the Session stream, so it does not count
+// against the concurrency limits and needs no deadline. If ok is false, the caller must fall back
+// to startDirectRead.
 func (s *Service) tryCachedRead(
 	ctx context.Context, req *pb.OwnRequest, receivedAt time.Time,
 ) (reply *pb.OwnReply, ok bool, err error) {
@@ -64,17 +64,20 @@ func (s *Service) startDirectRead(ctx context.Context, req *pb.OwnRequest, done 
 		}
 	}
 	s.replicas.ReadLocal(read, answer)
-	// The read is waiting for the disk. Release its admission slot when the caller stops waiting.
+	// The read is waiting for the disk. Fail it when the client stops waiting, so that it no longer
+	// counts against the limit on requests in flight.
 	if !replied.Load() {
 		context.AfterFunc(ctx, func() { answer(coordinator.ReadReply{}, ctx.Err()) })
 	}
 }
 
+// directReadReply builds this replica's reply to a client-coordinated read.
 func (s *Service) directReadReply(
 	req *pb.OwnRequest, policy causal.Policy, item causal.ItemKey, result coordinator.ReadReply,
 ) (*pb.OwnReply, error) {
-	// A transaction has locked the item. A digest-only read cannot see the lock, but one check
-	// suffices: replicas with equal digests have the same Paxos ballot, and so the same lock.
+	// If a transaction has locked the item, the client must use Get, which resolves locks. Only the
+	// replica that returns the full state can make this check. That suffices, because replicas with
+	// the same digest have the same Paxos ballot, and so the same lock.
 	if result.State.Lock() != nil {
 		return nil, redirectToGet(coordinator.ErrTransactionConflict)
 	}
@@ -177,5 +180,5 @@ func redirectToGet(err error) error {
 	return &f
 }
 
-// isRead reports whether a session call is read-only.
+// isRead reports whether a call on a Session stream is a Get or a client-coordinated read (Own).
 func isRead(m *pb.SessionRequest) bool { return m.GetGet() != nil || m.GetOwn() != nil }

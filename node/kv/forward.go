@@ -54,7 +54,7 @@ type putForwarder struct {
 	explain  bool            // the client requested the coordinator's trace
 	response *pb.PutResponse // set when Forward succeeds
 
-	sessionToken *sessiontoken.Token // may be nil; updated when Forward succeeds
+	sessionToken *sessiontoken.Token // nil without session guarantees; updated when Forward succeeds
 }
 
 func (f *putForwarder) Forward(ctx context.Context, to ring.NodeID, timeout time.Duration, _ bool) error {
@@ -72,7 +72,7 @@ func (f *putForwarder) Forward(ctx context.Context, to ring.NodeID, timeout time
 	}
 	if x := f.response.GetExplain(); x != nil {
 		x.ReceivedBy = f.s.cfg.Name
-		if !f.explain { // requested for tracing, not by the client
+		if !f.explain { // the trace was requested for distributed tracing, not by the client
 			admission.RecordExplain(ctx, redactExplain(x))
 			f.response.Explain = nil
 		}
@@ -149,8 +149,8 @@ func (s *Service) CoordinateForwarded(ctx context.Context, m *pb.Forward) (_ *pb
 	reserve := func(item causal.ItemKey, group int) error {
 		return s.gate.ReserveForwarded(ctx, call, size, s.storedBytes(item, group))
 	}
-	// Exempt transaction steps from the adaptive concurrency limit. Writes that wait for a lock
-	// could otherwise fill the limit and block the step that releases the lock.
+	// Exempt a transaction's internal writes from the adaptive concurrency limit. Writes that wait
+	// for a lock could otherwise fill the limit and block the write that releases the lock.
 	short := size <= admission.MaxSmallValueBytes && m.GetTransactionStep() == nil
 	release, err := s.gate.ReserveCapacity(nil, size, short)
 	if err != nil {

@@ -15,7 +15,8 @@ import (
 	"github.com/starling-db/starling/ring"
 )
 
-// Guarantees serves KV requests that carry a session token.
+// Guarantees serves KV requests with session guarantees, such as read-your-writes. Each request
+// carries a session token, which records the versions that the client has read or written.
 type Guarantees struct {
 	pb.UnimplementedGuaranteesServer
 	s *Service
@@ -24,22 +25,23 @@ type Guarantees struct {
 // NewGuarantees returns a Guarantees service that executes requests on s.
 func NewGuarantees(s *Service) *Guarantees { return &Guarantees{s: s} }
 
-// tokenContext passes a session token to the write handlers of Service, which record each write in
-// the token. sessionTokenOf uses a type assertion instead of Context.Value, so that writes without
-// a token do not pay for a lookup. The handlers must therefore pass the context to parseWrite
-// without wrapping it.
+// sessionTokenContext passes a session token to the write handlers of Service, which record each
+// write in the token. sessionTokenOf uses a type assertion instead of Context.Value, so that writes
+// without a token do not pay for a lookup. The handlers must therefore pass the context to
+// parseWrite without wrapping it.
 type tokenContext struct {
 	context.Context
 	token *sessiontoken.Token
 }
 
-// sessionTokenOf returns the token of a tokenContext, and nil for any other context.
+// sessionTokenOf returns the session token of a sessionTokenContext, and nil for any other context.
 func sessionTokenOf(ctx context.Context) *sessiontoken.Token {
 	c, _ := ctx.(tokenContext)
 	return c.token
 }
 
-// Call executes one request and returns the session's new token.
+// Call executes a get, put, delete or increment, and returns its result with the updated session
+// token.
 func (g *Guarantees) Call(ctx context.Context, req *pb.GuaranteedRequest) (*pb.GuaranteedResponse, error) {
 	if !g.s.state.Snapshot().MembersSupport(metadata.FeatureSessionTokens) {
 		return nil, &rpcerr.Fault{
@@ -79,9 +81,9 @@ func (g *Guarantees) Call(ctx context.Context, req *pb.GuaranteedRequest) (*pb.G
 	return resp, nil
 }
 
-// openToken validates a session token and advances the clock to the token's latest timestamp. This
-// node's writes are then newer than every version that the session has observed. Also, a value
-// stays expired once the session has seen it expire.
+// openSessionToken validates a session token and advances the clock to the token's latest
+// timestamp. This node's writes are then newer than every version that the session has observed.
+// Also, a value stays expired once the session has seen it expire.
 func (g *Guarantees) openToken(text string) (*sessiontoken.Token, error) {
 	token, err := sessiontoken.Parse(text)
 	if err == nil {
@@ -113,7 +115,7 @@ func (g *Guarantees) get(ctx context.Context, req *pb.GetRequest, token *session
 		return nil, err
 	}
 	var res coordinator.GetResult
-	if get.Policy == causal.Linear { // tokens do not list linearizable items
+	if get.Policy == causal.Linear { // a linearizable read is never stale, so it needs no session token
 		get.R = ring.Majority
 		res, err = g.s.getLinearizable(ctx, get)
 	} else {
@@ -126,8 +128,8 @@ func (g *Guarantees) get(ctx context.Context, req *pb.GetRequest, token *session
 	return g.s.getResponse(get.Policy, get.Item, &res, explain)
 }
 
-// forwardWithToken is like Service.forward. If token is not nil, the token is sent with the write,
-// and *token is overwritten with the updated token from the coordinator's reply.
+// forwardWithToken is like Service.forward, but also sends the session token, if it is not nil. It
+// then overwrites *token with the updated token from the coordinator's reply.
 func (f forwarder) forwardWithToken(
 	ctx context.Context, to ring.NodeID, req *pb.Forward, timeout time.Duration, token *sessiontoken.Token,
 ) (*pb.ForwardReply, error) {
@@ -148,9 +150,10 @@ func (f forwarder) forwardWithToken(
 	return reply, nil
 }
 
-// coordinateForwarded coordinates a write that forwardWithToken sent.
+// coordinateForwarded coordinates a write that another node forwarded along with a session token.
 func (g *Guarantees) coordinateForwarded(ctx context.Context, m *pb.GuaranteedForward) (*pb.ForwardReply, error) {
-	if err := g.s.gate.CheckServing(); err != nil { // the cluster ID may not be known yet
+	// openSessionToken needs the cluster ID, which a starting node may lack.
+	if err := g.s.gate.CheckServing(); err != nil {
 		return nil, err
 	}
 	token, err := g.openToken(m.GetSessionToken())

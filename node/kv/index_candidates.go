@@ -33,7 +33,8 @@ const (
 	maxStaleCandidates = 10_000
 )
 
-// fillPage fetches and reads candidates until the page ends. It returns the next page's token, if any.
+// fillPage fetches index entries and reads the items that they point to, until the response page is
+// complete. It returns the page token for the next page, or nil if there is none.
 func (q *indexQuery) fillPage(ctx context.Context) (token []byte, err error) {
 	q.batchSize = firstCandidateBatch
 	req := coordinator.IndexRequest{Bucket: q.bucket.ID, Index: q.index.ID, Group: q.bucket.Group, Range: q.entryRange}

@@ -59,20 +59,20 @@ type indexQuery struct {
 	index  *metadata.Index
 	// entryRange is the range of index entries that remains to be read.
 	entryRange index.Range
-	// fingerprint ties page tokens to this query.
+	// fingerprint is a hash of the query's parameters, used to reject page tokens of other queries.
 	fingerprint []byte
 	// limit is the maximum number of items in the page. level is the read consistency level.
 	limit, level int
 	readOptions  *pb.ReadOptions
 
-	items         []*pb.Item
-	responseBytes int // of items
-	maxItemBytes  int // of the candidates read so far
-	batchSize     int // the maximum for the next batch of candidates
-	numStale      int // candidates that did not match
+	items         []*pb.Item // matching items for the response
+	responseBytes int        // encoded size of items
+	maxItemBytes  int        // size of the largest item read so far, matching or not
+	batchSize     int        // maximum number of items to read in the next batch
+	numStale      int        // number of index entries whose item no longer matched
 }
 
-// run returns one page from the resolved index.
+// run executes the query and returns one page. resolveIndex must have been called.
 func (q *indexQuery) run(ctx context.Context, req *pb.QueryIndexRequest) (*pb.QueryIndexResponse, error) {
 	if err := q.parseOptions(req); err != nil {
 		return nil, err
@@ -146,7 +146,8 @@ func indexBound(b *pb.IndexBound) *index.Bound {
 	return &index.Bound{Value: b.GetValue(), Exclusive: b.GetExclusive()}
 }
 
-// isIndexBuilding reports whether an unfinished build contributed to a quorum failure.
+// isIndexBuilding reports whether err is a quorum failure in which some owner was still building
+// the index.
 func isIndexBuilding(err error) bool {
 	failed, ok := errors.AsType[*coordinator.QuorumError](err)
 	return ok && slices.ContainsFunc(failed.Causes, func(c coordinator.NodeFailure) bool {

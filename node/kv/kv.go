@@ -108,9 +108,9 @@ func visibleVersionsAt(s causal.State, now causal.HLC) []*pb.Version {
 // has observed that they are gone.
 func (s *Service) encodeContextToken(policy causal.Policy, item causal.ItemKey, state causal.State) []byte {
 	if policy == causal.Counter {
-		// Return a token so that a read-modify-write fails, because counters reject writes that
-		// have a context. Without a token, the write would succeed as a plain put and cancel the
-		// increments made since the read.
+		// Counters need no causal context, but return a dummy one so that a client's
+		// read-modify-write fails: counters reject writes that have a context. Without it, the
+		// write would succeed as a plain put and cancel the increments made since the read.
 		return s.keys.Sealer().Seal(item, causal.AbsentContext())
 	}
 	if len(state.Versions) == 0 {

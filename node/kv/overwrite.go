@@ -54,12 +54,12 @@ func (s *Service) preReadLevels(w *write, o *pb.WriteOptions) ([]int, error) {
 	switch lower := isWeakerLevel(r, quorum, w.bucket.N); {
 	case err != nil && requested:
 		return nil, err
-	case err != nil: // the bucket's R is local to a datacenter that this node is not in
+	case err != nil: // the bucket's R is datacenter-local, and the request names another datacenter
 		return []int{quorum}, nil
 	case requested && !lower:
 		return []int{r}, nil
 	case !lower && (r == quorum || !ring.IsPerDatacenter(r) && !ring.IsPerDatacenter(quorum)):
-		return []int{quorum}, nil // a read at R would fail too
+		return []int{quorum}, nil // no second attempt: R is no weaker than quorum, so it would fail too
 	}
 	return []int{quorum, r}, nil
 }

@@ -48,7 +48,8 @@ func newPrefixFilter(req *pb.ScanRequest, start ring.Token) (*prefixFilter, erro
 	return &prefixFilter{prefix: req.GetPrefix(), next: next, lastSent: time.Now()}, nil
 }
 
-// takeResponse returns the assembled response and starts an empty one at the same position.
+// takeResponse returns the assembled response, and starts an empty one with the same resume token
+// and progress.
 func (f *prefixFilter) takeResponse() *pb.ScanResponse {
 	reply := f.next
 	f.next, f.nextBytes = &pb.ScanResponse{ResumeToken: reply.ResumeToken, Progress: reply.Progress}, 0

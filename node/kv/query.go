@@ -32,7 +32,7 @@ const (
 	// maxResponseBytes limits the encoded size of a response, unless it has a single item. At 3.5
 	// MiB, it is below gRPC's default message limit of 4 MiB.
 	maxResponseBytes = 7 << 19
-	scanPageItems    = 500
+	scanPageItems    = 500 // maximum number of items in one Scan response
 	// maxPageTokenBytes is the maximum size of a page token: a checksum, a ring token, a partition
 	// key and a sort key. Escaping may double the size of each key. The token of an index query
 	// also holds a term (the encoded values of the indexed fields).
@@ -272,7 +272,7 @@ type scan struct {
 	kv                   *Service
 	bucket               *metadata.Bucket
 	pageRequest          coordinator.PageRequest
-	pageTokenFingerprint []byte
+	pageTokenFingerprint []byte // hash that ties resume tokens to scans of this bucket
 	keysOnly             bool
 	filter               *prefixFilter // nil if the scan has no prefix
 	remainingItems       uint64        // items left before the limit; 0 if there is no limit
@@ -325,7 +325,8 @@ func (s *scan) sendPartition(ctx context.Context) (more bool, err error) {
 // maxKeySuffix is a key suffix that sorts after every key with the same ring token.
 var maxKeySuffix = []byte{0xff, 0xff}
 
-// partitionEndPosition returns the scan position after the ring partition of page.
+// partitionEndPosition returns a key that sorts after all items in the ring partition that page was
+// read from. A scan that resumes from this key starts at the next partition.
 func partitionEndPosition(page coordinator.Page) []byte {
 	return append(binary.BigEndian.AppendUint64(nil, uint64(page.PartitionEndToken)), maxKeySuffix...)
 }

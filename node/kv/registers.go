@@ -15,8 +15,8 @@ import (
 	"github.com/starling-db/starling/ring"
 )
 
-// registers implements transaction.Registers, through which a transaction reads and changes
-// linearizable items. It forwards each step to an owner of the item in the same way as a client's
+// registers implements transaction.Registers, through which a transaction reads and writes
+// linearizable items. It routes each write to an owner of the item in the same way as a client's
 // conditional write.
 type registers struct{ s *Service }
 
@@ -81,7 +81,8 @@ func (r registers) Change(
 	return transaction.ChangeResult{Refusal: coordinator.Refusal(f.reply.GetRefusal()), Blocker: blocker}, nil
 }
 
-// stepForwarder implements coordinator.Forwarder for a step of a transaction.
+// transactionStepForwarder implements coordinator.Forwarder for one of a transaction's internal
+// writes: locking an item, unlocking it, or updating the transaction record.
 type stepForwarder struct {
 	forwarder
 	request coordinator.ChangeRequest
@@ -101,7 +102,8 @@ func (f *stepForwarder) Forward(ctx context.Context, to ring.NodeID, timeout tim
 	return nil
 }
 
-// coordinateForwarded runs a step that another node forwarded. reserve acquires its memory quota.
+// coordinateForwarded runs a transaction's lock, unlock or record update that another node
+// forwarded. reserve acquires the memory quota for the item.
 func (r registers) coordinateForwarded(
 	ctx context.Context, m *pb.TransactionStep, reserve func(item causal.ItemKey, group int) error,
 ) (*pb.ForwardReply, error) {

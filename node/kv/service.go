@@ -40,7 +40,7 @@ type Service struct {
 	cluster       Cluster
 	buckets       Buckets
 	keys          SealerProvider
-	gate          *admission.Gate
+	gate          *admission.Gate // admission control
 	coordinator   *coordinator.Coordinator
 	replicas      *replica.Replicas
 	peers         Peers
@@ -48,12 +48,12 @@ type Service struct {
 	changeFeed    *backup.Feed
 	workers       *workers.Pool
 	changeWaiters *WaitRegistry
-	ready         <-chan struct{}
-	stopping      context.Context
+	ready         <-chan struct{} // closed when the node first accepts requests
+	stopping      context.Context // canceled when shutdown begins
 
-	queuedReplyBytes atomic.Int64 // total size of unsent replies across all sessions
+	queuedReplyBytes atomic.Int64 // total size of unsent replies on all Session streams
 	sessionCounts    sessionCounts
-	sessionWG        sync.WaitGroup // tracks the reader and writer goroutines of all sessions
+	sessionWG        sync.WaitGroup // tracks the reader and writer goroutines of all Session streams
 	numWatchers      atomic.Int64   // number of open Watch streams
 }
 
@@ -65,14 +65,14 @@ type Options struct {
 	Metadata      *metadata.Manager
 	Cluster       Cluster
 	Buckets       Buckets
-	Keys          SealerProvider
-	Gate          *admission.Gate
+	Keys          SealerProvider  // signs and verifies causal context tokens
+	Gate          *admission.Gate // admission control
 	Coordinator   *coordinator.Coordinator
 	Replicas      *replica.Replicas // serves the local part of client-coordinated reads
 	Peers         Peers
 	ChangeFeed    *backup.Feed  // source of change feeds
-	Workers       *workers.Pool // runs session calls, batch items and other blocking work
-	ChangeWaiters *WaitRegistry // shared with the local replica, which reports changes to it
+	Workers       *workers.Pool // runs calls from Session streams, batch items and other blocking work
+	ChangeWaiters *WaitRegistry // pending WaitChange calls; the local replica notifies them of writes
 	// Ready is closed when the node first accepts requests. Stopping is canceled when shutdown
 	// begins.
 	Ready    <-chan struct{}
@@ -95,7 +95,8 @@ type Buckets interface {
 	Bucket(ctx context.Context, name string) (*metadata.Bucket, error)
 	// HasBucket reports whether Bucket can find the bucket without querying other nodes.
 	HasBucket(name string) bool
-	// RefreshCoalesced fetches the metadata of other nodes, and reports whether it reached a majority.
+	// RefreshCoalesced fetches the cluster metadata from other nodes, and reports whether it
+	// reached a majority. Concurrent calls share a fetch.
 	RefreshCoalesced(context.Context) bool
 }
 
@@ -147,7 +148,7 @@ func (s *Service) storedBytes(item causal.ItemKey, group int) int {
 	return s.replicas.StoredBytes(item)
 }
 
-// getLinearizable is Coordinator.GetLinearizable with a memory quota.
+// getLinearizable reserves memory for the item and then calls Coordinator.GetLinearizable.
 func (s *Service) getLinearizable(ctx context.Context, get coordinator.GetRequest) (coordinator.GetResult, error) {
 	if err := s.reserveForStoredItem(ctx, get.Item, get.Group); err != nil {
 		return coordinator.GetResult{}, err

@@ -22,13 +22,14 @@ import (
 	pb "github.com/starling-db/starling/proto/starling/v1"
 )
 
-// Session limits, as documented in kv.proto.
+// Limits on a Session stream, as documented in kv.proto. A frame is one stream message, which
+// carries a batch of calls or replies.
 const (
-	maxSessionCalls      = 1024 // maximum calls in flight, and maximum calls per frame
-	maxSessionFrameBytes = 1 << 20
-	maxFieldsPerCall     = 8 // maximum protobuf fields per call
-	maxSessionItemBytes  = admission.LargeMessageBytes
-	maxSessionReplyBytes = 32 << 20
+	maxSessionCalls      = 1024                        // maximum calls in flight, and maximum calls per frame
+	maxSessionFrameBytes = 1 << 20                     // a larger frame may hold only one call
+	maxFieldsPerCall     = 8                           // maximum protobuf fields per call
+	maxSessionItemBytes  = admission.LargeMessageBytes // maximum size of the reply to one read
+	maxSessionReplyBytes = 32 << 20                    // maximum total size of a stream's unsent replies
 	maxSessionTimeout    = time.Hour
 )
 
@@ -45,21 +46,23 @@ type session struct {
 	cancel context.CancelFunc
 	calls  sync.WaitGroup // running calls; call Add only while mu is held and closed is false
 
-	mu          sync.Mutex
-	inFlight    map[uint64]struct{} // ids of admitted calls whose replies have not been dequeued
-	replyQueue  []queuedReply       // at most one reply per in-flight call, plus two frames of rejections
-	queuedBytes int                 // total size of the replies in replyQueue
-	draining    bool                // new calls are rejected
-	closed      bool                // no more calls are admitted or replies queued
+	mu       sync.Mutex
+	inFlight map[uint64]struct{} // IDs of admitted calls that are running or whose reply is still queued
+	// replyQueue holds the unsent replies. It is bounded by one reply per in-flight call, plus the
+	// error replies for two frames of rejected calls.
+	replyQueue  []queuedReply
+	queuedBytes int  // total size of the replies in replyQueue
+	draining    bool // new calls are rejected
+	closed      bool // no more calls are admitted or replies queued
 
 	wakeWriter chan struct{} // signals that a reply was queued or draining began
 	wakeReader chan struct{} // signals that the reply queue has shrunk
 }
 
-// sessionCounts holds counters aggregated over all sessions of a node.
+// sessionCounts holds the metrics of all Session streams of a node.
 type sessionCounts struct {
-	open          atomic.Int64
-	frames, calls atomic.Uint64
+	open          atomic.Int64  // number of open streams
+	frames, calls atomic.Uint64 // stream messages received, and the calls in them
 }
 
 // SessionStats returns the node's session metrics.
@@ -91,9 +94,10 @@ func (s *Service) Session(stream grpc.BidiStreamingServer[pb.SessionRequests, pb
 	return ss.run()
 }
 
-// run serves the session until the stream fails or the session has drained. Draining starts when
-// the client half-closes the stream, a large frame is not admitted or the node begins to stop.
-// readLoop and writeLoop exit shortly after run returns, when gRPC closes the stream.
+// run serves the stream until it fails or has drained, which means that it accepts no new calls and
+// has answered all others. Draining starts when the client half-closes the stream, admission
+// control rejects a large message, or the node begins to stop. readLoop and writeLoop exit shortly
+// after run returns, when gRPC closes the stream.
 func (s *session) run() error {
 	defer s.shutdown()
 	svc := s.kv
@@ -106,7 +110,7 @@ func (s *session) run() error {
 		select {
 		case err := <-readErr:
 			if f, ok := errors.AsType[*rpcerr.Fault](err); ok && f.Reason != pb.Reason_REASON_INVALID_ARGUMENT {
-				drainErr = err // a large frame was not admitted, but the earlier calls can finish
+				drainErr = err // admission control rejected a large message, but the earlier calls can finish
 			} else if err != nil {
 				return err
 			}
@@ -173,8 +177,9 @@ func (s *session) readLoop() error {
 	return status.FromContextError(s.ctx.Err()).Err()
 }
 
-// receiveFrame returns the calls of the next frame. If reader is not nil, a large frame first waits
-// for memory. Such a frame has at most one call, and reserved holds the memory quota for it.
+// receiveFrame returns the calls in the next stream message (frame). If reader is not nil,
+// receiveFrame waits for a memory quota before it reads a large frame. Such a frame has at most one
+// call, and reserved holds the quota for that call.
 func (s *session) receiveFrame(
 	reader *frames.MessageReader,
 ) (requests []*pb.SessionRequest, reserved *admission.Call, err error) {

@@ -20,7 +20,8 @@ import (
 const (
 	// maxIdempotencyTokenBytes limits the size of an idempotency token.
 	maxIdempotencyTokenBytes = 256
-	maxFingerprintBytes      = 64
+	// maxFingerprintBytes limits the size of the client-supplied hash of a transaction's content.
+	maxFingerprintBytes = 64
 )
 
 // Transactions serves the Transactions service. It validates requests for package transaction.
@@ -63,8 +64,9 @@ func (t *Transactions) Transact(ctx context.Context, m *pb.TransactRequest) (*pb
 	return resp, nil
 }
 
-// hasCommitted reports whether the transaction with the given record key has committed. This lookup
-// needs no permission, so, unlike a write, it must not enable transactions in the cluster.
+// hasCommitted reports whether the transaction with the given record key has committed. Any user
+// may make this lookup. Unlike a write, it therefore must not create the bucket of transaction
+// records.
 func (t *Transactions) hasCommitted(ctx context.Context, record [16]byte, fingerprint []byte) (bool, error) {
 	if _, ok := t.s.state.Snapshot().TransactionRecords(); !ok && t.s.buckets.RefreshCoalesced(ctx) {
 		if _, ok := t.s.state.Snapshot().TransactionRecords(); !ok {
@@ -148,7 +150,8 @@ func fingerprint(actions []*pb.TransactAction) []byte {
 	return sum[:16]
 }
 
-// parseAction validates an action as the equivalent KV.Change.
+// parseAction validates a transaction's condition or write on one item, by converting it to the
+// equivalent conditional write (KV.Change).
 func (t *Transactions) parseAction(
 	ctx context.Context, items *itemSet, a *pb.TransactAction, id []byte,
 ) (none transaction.Action, _ error) {
@@ -214,10 +217,11 @@ func (t *Transactions) TransactGet(ctx context.Context, m *pb.TransactGetRequest
 // itemSet validates the items of a transaction or snapshot.
 type itemSet struct {
 	s           *Service
-	seen        map[itemID]bool
-	storedBytes int
+	seen        map[itemID]bool // items added so far, for detecting duplicates
+	storedBytes int             // total size of the items' local replicas, for the memory quota
 }
 
+// itemID is an item key in a form that can be used as a map key.
 type itemID struct {
 	bucket          uint64
 	partition, sort string

@@ -64,8 +64,8 @@ func (s *Service) WaitChange(ctx context.Context, req *pb.WaitChangeRequest) (*p
 	return &pb.WaitChangeResponse{Changed: true, Present: result.current, PresentCut: result.valueOmitted}, nil
 }
 
-// pollItem performs a linearizable read on behalf of an item's waiters, and computes the delay
-// until the next poll.
+// pollItem performs a linearizable read for the WaitChange calls that wait on an item, and computes
+// the delay until the next poll.
 func (s *Service) pollItem(bucket string, item causal.ItemKey) (result pollResult, err error) {
 	ctx, cancel := context.WithTimeout(s.stopping, s.cfg.RequestTimeout)
 	defer cancel()

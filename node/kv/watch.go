@@ -24,10 +24,12 @@ const (
 	// files that await upload).
 	segmentFlushDelay = 100 * time.Millisecond
 	// feedStartMarginForScan applies to a client that scans a bucket and then follows its change
-	// feed. The feed starts this long before the scan, so that it includes writes that the scan may
-	// miss. A retried write keeps its timestamp for up to a minute, so older writes have completed
-	// or failed by then. If backups were enabled less than feedStartMarginForScan ago, the feed can
-	// miss a write that was in flight when they were enabled.
+	// feed. The feed starts this long before the scan, to include writes that were still in flight
+	// when the scan began. A write can be retried with its original timestamp for up to a minute,
+	// so the margin exceeds that.
+	//
+	// The feed comes from the backup log. If backups were enabled within the margin, the feed can
+	// miss a write that was in flight at that moment.
 	feedStartMarginForScan = 90 * time.Second
 )
 
@@ -117,8 +119,9 @@ func (w *watcher) startTimestamp(req *pb.WatchRequest) (causal.HLC, error) {
 	if restored := b.RestoreStartedAt(); err == nil && since < restored {
 		if from.IsZero() {
 			since = causal.NewHLC(restored.Millis()+1000, 0).Boundary()
-			// Wait until the boundary has passed. Otherwise a client that resumes from it would be
-			// ahead of the cluster's clock.
+			// since was rounded up to a whole second and may be in the future. Wait until it has
+			// passed. Otherwise a client that resumes from it would be ahead of the cluster's
+			// clock.
 			if !workers.Sleep(ctx, since.Next().Time().Sub(s.clock.WallTime())) {
 				return 0, ctx.Err()
 			}
@@ -133,10 +136,10 @@ func (w *watcher) startTimestamp(req *pb.WatchRequest) (causal.HLC, error) {
 // recreated under the same name. It rejects a start time before the bucket's creation: dropping a
 // bucket emits no events, so the client would keep the dropped items.
 //
-// Clients resume from checkpoints, which are whole seconds, so the first checkpoint of the new
-// bucket must be the first whole second after its creation. The method waits until then and returns
-// that checkpoint as first. start is the timestamp after which the feed reads changes; it may
-// precede first, so that the feed includes writes made in the second of the creation.
+// Clients resume a feed from checkpoints, which are whole seconds. The result first is the first
+// checkpoint to send. For a recreated bucket, that is the first whole second after the creation,
+// and the method waits until then. The result start is the timestamp after which the feed reads
+// changes. It may precede first, to include writes made in the second of the creation.
 func (w *watcher) adjustStartForRecreatedBucket(
 	req *pb.WatchRequest, since causal.HLC,
 ) (start, first causal.HLC, err error) {
@@ -168,7 +171,7 @@ func bucketRestoredError(b *metadata.Bucket) error {
 		rpcerr.QuoteTruncated(b.Name), b.RestoreStartedAt().Time().Format(time.RFC3339))}
 }
 
-// watcher sends changes to a client.
+// watcher holds the state of one Watch call, which streams a bucket's change feed to a client.
 type watcher struct {
 	s      *Service
 	ctx    context.Context
@@ -176,8 +179,8 @@ type watcher struct {
 	stream grpc.ServerStream
 }
 
-// sendEntries decodes entries from a node's local archive spool or from the archive and sends them
-// as changes.
+// sendEntries decodes entries of the backup log and sends them to the client as change events. The
+// entries come from the archive, or from a node's local files that await upload.
 func (w *watcher) sendEntries(entries []*pb.RangeItem) error {
 	items, err := decodeItems(w.bucket.ID, entries)
 	switch {
@@ -189,7 +192,8 @@ func (w *watcher) sendEntries(entries []*pb.RangeItem) error {
 	return w.sendChanges(items)
 }
 
-// sendChanges sends one response. A large one waits for its memory quota, as in other requests.
+// sendChanges sends the items as change events in one response. If the response is large, it first
+// waits for a memory quota.
 func (w *watcher) sendChanges(items []archivedItem) error {
 	now := w.s.clock.Peek()
 	reply := &pb.WatchResponse{Changes: make([]*pb.Change, 0, len(items))}

@@ -31,14 +31,14 @@ type archivedItem struct {
 	state causal.State
 }
 
-// sendLinearizableChanges sends the changes of a linearizable bucket. The archive contains Paxos
-// proposals, which may be rejected later. A proposal that is followed by its commit record was
-// chosen and is sent unchanged. For any other proposal, the item's state from a quorum read is sent
-// instead.
+// sendLinearizableChanges sends the changes of a linearizable bucket. The backup log contains Paxos
+// proposals, which may never have been chosen. If the next log entry confirms that a proposal was
+// chosen (see storage.IsCommitRecord), the proposal is sent unchanged. Otherwise the item's state
+// from a quorum read is sent instead.
 //
-// When a transaction locks an item, the locked state repeats the item's committed version. That
-// state must be sent too: if the write and the lock fall in the same second, the log keeps only the
-// locked state.
+// A proposal that only locks an item for a transaction must be sent too, although it repeats the
+// item's current version. If that version was written in the same second, the log keeps only the
+// locked state, so skipping it would lose the write.
 func (w *watcher) sendLinearizableChanges(items []archivedItem) error {
 	var chosen, undecided []archivedItem
 	for i, item := range items {
@@ -73,7 +73,8 @@ func (w *watcher) sendLinearizableChanges(items []archivedItem) error {
 }
 
 // hasClientWrite reports whether s, the state of a linearizable item, holds a version that a client
-// wrote. A placeholder (see causal.Version.IsPlaceholder) does not count.
+// wrote. A placeholder tombstone, which only carries a lock or rejected request IDs, does not
+// count.
 func hasClientWrite(s causal.State) bool {
 	return len(s.Versions) > 0 && !s.Versions[0].IsPlaceholder()
 }
@@ -85,6 +86,7 @@ func isRejectedCreation(proposal, current causal.State) bool {
 		slices.Contains(current.Versions[0].Paxos.RejectedIDs, proposal.Versions[0].RequestID)
 }
 
+// isCommitRecordFor reports whether the log entry record confirms that Paxos chose proposal.
 func isCommitRecordFor(record, proposal archivedItem) bool {
 	return storage.IsCommitRecord(record.state, proposal.state) &&
 		bytes.Equal(record.key.Partition, proposal.key.Partition) && bytes.Equal(record.key.Sort, proposal.key.Sort)
@@ -104,7 +106,7 @@ func (w *watcher) readChosenState(ctx context.Context, proposal archivedItem) (c
 		switch {
 		case err == nil && isRejectedCreation(proposal.state, result.State):
 			return causal.State{}, nil
-		case err == nil && !hasClientWrite(result.State): // the tombstone may have been purged
+		case err == nil && !hasClientWrite(result.State): // report a delete, whose tombstone may have been purged
 			deleted := causal.Version{Dot: proposal.state.Versions[0].Dot, Tombstone: true}
 			return causal.State{Versions: []causal.Version{deleted}}, nil
 		case err == nil:

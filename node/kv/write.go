@@ -21,10 +21,10 @@ import (
 type write struct {
 	bucket       *metadata.Bucket
 	key          causal.ItemKey
-	writeLevel   int // write consistency level: a replica count or one of package ring's symbolic levels
+	writeLevel   int // write consistency level: a replica count, or a named level such as ring.Majority
 	strictQuorum bool
-	sync         bool
-	explain      bool
+	sync         bool // replicas must fsync before they acknowledge
+	explain      bool // the client requested the coordinator's trace
 	// idRetriesLeft is the number of remaining retries with a new request id. It is zero if the
 	// client supplied the id.
 	idRetriesLeft int
@@ -88,9 +88,9 @@ func (s *Service) preparePut(ctx context.Context, req *pb.PutRequest) (w *write,
 // valid token, so older releases reject it.
 var wildcardContext = []byte("*")
 
-// resolveWildcardContext sets w.Context to cover the versions that readBeforeWrite returns, and
-// returns the sealed token. The read happens once, on the receiving node, so that every forwarding
-// attempt carries the same context.
+// resolveWildcardContext prepares a write that replaces all existing versions. It reads the item,
+// sets w.Context to cover the versions found, and returns that causal context as a token. The read
+// happens once, on the receiving node, so that every forwarding attempt carries the same context.
 //
 // If the read shows that an earlier attempt of this request was applied, the context covers only
 // the versions that the earlier attempt covered. This attempt's coordinator may have missed the
@@ -98,7 +98,7 @@ var wildcardContext = []byte("*")
 // writes that were made in between.
 func (s *Service) resolveWildcardContext(ctx context.Context, w *write, o *pb.WriteOptions) (token []byte, err error) {
 	if w.Counter != nil {
-		return nil, nil // the coordinator reads the counter
+		return nil, nil // a counter reset needs no context; its coordinator reads the item (see preReader)
 	}
 	got, err := s.readBeforeWrite(ctx, w, o)
 	if err != nil {
@@ -274,7 +274,8 @@ func (s *Service) parseWrite(
 	return w, nil
 }
 
-// checkWriteOptions returns a write to bucket b with the settings in o. Its item is unset.
+// newWriteFromOptions validates o and returns a write to bucket b with those settings. The caller
+// fills in the item's key and value.
 func (s *Service) checkWriteOptions(b *metadata.Bucket, o *pb.WriteOptions) (_ *write, err error) {
 	w := &write{bucket: b, strictQuorum: isStrict(o.GetMode()), sync: b.Sync, explain: o.GetExplain(), options: o}
 	w.KeepFullHistory = b.Policy == causal.Siblings && !s.canEvictRequestIDs()

@@ -30,7 +30,8 @@ func (p *Replicas) ReadLocalBatch(
 	}, items)
 }
 
-// readBatch performs req for each item, with the checks of a single read.
+// readBatch reads the items from the local replica, using req as the template for each read. It
+// applies the same checks as a single read.
 func (r *replica) readBatch(
 	ctx context.Context, req coordinator.ReadRequest, items []causal.ItemKey,
 ) []coordinator.BatchRead {

@@ -81,7 +81,9 @@ func (r *replica) isComplete(epoch *ring.Epoch, group int, token uint64) bool {
 		!r.MayBeIncomplete(epoch, epoch.PartitionOf(ring.Token(token)), group)
 }
 
-// writeOutcome returns the outcome of a write that was admitted at admitEpoch and is now durable.
+// writeOutcome returns the outcome of a batched write that is now durable. admitEpoch is this
+// node's ring epoch when the write began. The write fails if the item's owners have changed since
+// then.
 func (r *replica) writeOutcome(
 	admitEpoch *ring.Epoch, scope coordinator.BatchScope, token uint64, onlyVersion bool,
 ) coordinator.WriteOutcome {

@@ -9,20 +9,21 @@ import (
 )
 
 // earlyFoldWriters is the number of writers above which a counter triggers an early watermark round
-// for its partition. A counter stores one tally (running total) per writer. A round allows the
-// tallies of expired writers to be folded into one sum, which shrinks the counter.
+// for its partition. A counter stores one running total per writer (see causal.Tally). After the
+// round, the totals of expired writers can be folded into one sum, which shrinks the counter.
 const earlyFoldWriters = 1000
 
-// WatermarkRounds schedules the rounds that advance the tombstone GC threshold.
+// WatermarkRounds schedules watermark rounds, the anti-entropy passes that advance a partition's
+// low watermark and tombstone GC threshold.
 type WatermarkRounds interface {
-	// ScheduleEarly requests a round soon, if this node leads the partition's rounds. It must not
-	// block.
+	// ScheduleEarly requests a watermark round soon, if this node is the owner that runs the
+	// partition's rounds. It must not block.
 	ScheduleEarly(group, partition int)
 }
 
-// hasManyWriters reports whether s, the state of a counter, has more than earlyFoldWriters writers.
-// Every owner makes this check, because only the leader of a partition's watermark rounds can
-// schedule one, and the coordinator may not be that leader.
+// hasManyWriters reports whether the counter s is large enough to need an early watermark round
+// (see earlyFoldWriters). Every owner makes this check, because only the owner that runs the
+// partition's rounds can schedule one, and that owner may not be the write's coordinator.
 func hasManyWriters(s causal.State) bool {
 	return slices.ContainsFunc(s.Versions, func(v causal.Version) bool { return v.CounterWriters() > earlyFoldWriters })
 }

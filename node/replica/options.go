@@ -18,7 +18,7 @@ type Options struct {
 	Store            *storage.Store
 	Clock            *causal.Clock
 	ClockGuard       *clockguard.Guard
-	Gate             *admission.Gate
+	Gate             *admission.Gate // admission control
 	Peers            *peers.Peers
 	Workers          *workers.Pool
 	Metrics          *telemetry.Metrics

@@ -11,7 +11,8 @@ import (
 	"github.com/starling-db/starling/ring"
 )
 
-// Limits on the writes buffered for relaying.
+// Limits on the writes that this node buffers in order to pass them on to other owners in its
+// datacenter (see relayBuffer).
 const (
 	maxBufferedRelays = 4096
 	maxRelayBytes     = 64 << 20

@@ -35,7 +35,7 @@ type replica struct {
 	streamingTracker StreamingTracker
 	waiters          Waiters
 	rounds           WatermarkRounds
-	hintReplayer     HintReplayer // see Replicas.SetHintReplayer
+	hintReplayer     HintReplayer // set after construction, by Replicas.SetHintReplayer
 }
 
 // StorageKey returns the storage key of item, which includes its ring token.
@@ -72,8 +72,8 @@ func (r *replica) CreateVersion(
 	for r.raiseClockBound(ctx, &err) {
 		res, commit, err = r.store.Put(ctx, put)
 	}
-	// The timestamp that is too far ahead must be the one in the client's request id, because the
-	// causal context was validated earlier.
+	// A timestamp was too far in the future. It must come from the client's request ID, because the
+	// causal context was validated earlier, so count the error against the client's clock.
 	if errors.Is(err, causal.ErrClockOffset) {
 		r.metrics.RecordClientClockRejection()
 	}
@@ -117,7 +117,8 @@ func (r *replica) raiseClockBound(ctx context.Context, err *error) bool {
 	return ok && *err == nil
 }
 
-// NothingToTouchError returns the client error for a touch that finds no version to update.
+// NothingToTouchError returns the client error for a TTL update (touch) that finds no version to
+// update.
 func NothingToTouchError() error {
 	return &rpcerr.Fault{
 		Code: codes.FailedPrecondition, Reason: pb.Reason_REASON_PRECONDITION_FAILED,
@@ -157,7 +158,7 @@ func (r *replica) checkEpoch(epoch *ring.Epoch, reqEpoch uint64, partition int, 
 	switch epoch.FenceBucket(reqEpoch, partition, bucket, group) {
 	case ring.Stale:
 		return r.peers.RejectStaleEpoch(reqEpoch, epoch)
-	case ring.Learn:
+	case ring.Learn: // the sender has a newer epoch, which this node must fetch first
 		return rpcerr.NotReady("the request uses ring epoch %d, but this node is still at epoch %d",
 			reqEpoch, epoch.Number)
 	default:
@@ -165,9 +166,9 @@ func (r *replica) checkEpoch(epoch *ring.Epoch, reqEpoch uint64, partition int, 
 	}
 }
 
-// recheckEpoch repeats checkEpoch after an operation admitted at admitEpoch has completed. If the
-// owners changed in between, the operation must not count: a node that streams the partition at the
-// new epoch may have read this replica just before the operation modified it.
+// recheckEpoch repeats checkEpoch after an operation has completed. admitEpoch is this node's ring
+// epoch when the operation began. If the owners changed in between, the operation must not count
+// toward a quorum: a new owner may have copied this replica just before the operation modified it.
 func (r *replica) recheckEpoch(
 	admitEpoch *ring.Epoch, reqEpoch uint64, token ring.Token, bucket uint64, group int,
 ) error {
@@ -175,7 +176,8 @@ func (r *replica) recheckEpoch(
 	if now == admitEpoch {
 		return nil
 	}
-	// The operation may have stored a hint after the replayer scanned the hints for this ring change.
+	// The ring has changed, and hinted handoff may already have rechecked its hints' targets. This
+	// operation may have stored a hint after that check, so request another one.
 	r.hintReplayer.RingChanged()
 	return r.checkEpoch(now, reqEpoch, now.PartitionOf(token), bucket, group)
 }
@@ -201,7 +203,8 @@ func (r *replica) checkPlacement(epoch *ring.Epoch, partition, group int, hintFo
 		partition, group)
 }
 
-// write merges one state. It runs on a worker because merging blocks on item latches.
+// write merges one item state into the local replica. It runs on a worker goroutine, because the
+// merge may wait for the item's lock in the store.
 func (r *replica) write(ctx context.Context, req coordinator.WriteRequest, done func(error)) {
 	r.workers.Go(func() {
 		r.writeAll(ctx, 0, []coordinator.WriteRequest{req}, func(errs []error) { done(errs[0]) })
@@ -209,7 +212,8 @@ func (r *replica) write(ctx context.Context, req coordinator.WriteRequest, done 
 }
 
 // writeAll merges states in one storage batch with one fsync. Once the batch is durable, it calls
-// done with one result per request. from identifies the sending process, and is 0 for this one.
+// done with one result per request. from is the sending node's process ID, or 0 for this node (see
+// storage.MergeRequest.SenderProcessID).
 func (r *replica) writeAll(ctx context.Context, from uint64, reqs []coordinator.WriteRequest, done func([]error)) {
 	out := make([]error, len(reqs))
 	epoch := r.cluster.Epoch()
@@ -370,8 +374,8 @@ func (r *replica) scan(ctx context.Context, req coordinator.RangeRequest) (coord
 	return out, nil
 }
 
-// rangeWatermarks combines the watermarks of the partitions from token first to token last: the lowest
-// low watermark and the highest GC threshold.
+// rangeWatermarks combines the watermarks of the partitions between the ring tokens first and last.
+// It returns the lowest low watermark and the highest tombstone GC threshold.
 func (r *replica) rangeWatermarks(epoch *ring.Epoch, group int, first, last ring.Token) storage.Watermarks {
 	all := storage.Watermarks{LowWatermark: causal.MaxHLC}
 	for p, end := epoch.PartitionOf(first), epoch.PartitionOf(last); p <= end; p++ {

@@ -57,8 +57,8 @@ func New(o Options) *Replicas {
 func (p *Replicas) SetHintReplayer(h HintReplayer) { p.hintReplayer = h }
 
 // Write merges a state into the replica on node id and passes the result to done. If req.RelayVia
-// is set, the state is not sent directly: node req.RelayVia, which receives it as an owner in the
-// same datacenter as id, is asked to relay it.
+// is set, it names another owner in id's datacenter that receives the same state. Write then asks
+// that owner to pass the state on, instead of sending a second copy.
 func (p *Replicas) Write(ctx context.Context, id ring.NodeID, req coordinator.WriteRequest, done func(error)) {
 	if id == p.self {
 		p.replica.write(ctx, req, done)

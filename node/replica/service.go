@@ -28,8 +28,8 @@ func NewService(r *Replicas) *Service { return &Service{r} }
 // writeReply acknowledges a write. It is never modified, so all requests share it.
 var writeReply = &pb.PeerReply{Body: &pb.PeerReply_Write{Write: &pb.WriteStateReply{}}}
 
-// ServeWrites merges the writes and hint handoffs of one frame, with one storage batch and one
-// fsync.
+// ServeWrites merges the writes and hint handoffs that arrived in one transport frame, with one
+// storage batch and one fsync.
 func (s *Service) ServeWrites(ctx context.Context, from transport.Peer, reqs []*transport.Request) {
 	writes, pending := make([]coordinator.WriteRequest, 0, len(reqs)), make([]*transport.Request, 0, len(reqs))
 	for _, req := range reqs {
@@ -152,15 +152,15 @@ func (s *Service) read(req *transport.Request, cachedOnly bool) bool {
 			}
 		})
 	if handled && !replied.Load() {
-		// The read is waiting for the disk. Release its transport slot when the sender stops
-		// waiting.
+		// The read is waiting for the disk. Fail it when the sender stops waiting, so that it no
+		// longer counts against the limit on peer requests in flight.
 		context.AfterFunc(req.Context(), func() { req.Fail(rpcerr.ToPeer(req.Context().Err())) })
 	}
 	return handled
 }
 
-// reserveRead blocks until the node has memory to read item for a peer, if the node has a memory limit
-// and the item is large. The memory is released when req is answered.
+// reserveReadMemory blocks until the node has memory to read item for a peer, if the node has a
+// memory limit and the item is large. The memory is released when req is answered.
 func (s *Service) reserveRead(req *transport.Request, item causal.ItemKey) error {
 	if size := s.StoredBytes(item); size > admission.LargeMessageBytes {
 		return s.gate.ReservePeerRead(req.Context(), size)

@@ -85,6 +85,7 @@ func (p *Replicas) decodeVoteReply(
 	if err != nil {
 		return paxosReply{}, err
 	}
+	// The wire field Late means that the owner stores the value without having voted for it.
 	answer.StoredWithoutVote, answer.Value, answer.Accepted = m.GetLate(), state.WithoutWatermarks(), state.Ballot()
 	answer.LowWatermark, answer.GCThreshold = state.Floor, state.PurgeLevel
 	return answer, nil
@@ -95,8 +96,8 @@ func decodeBallot(b *pb.Ballot) causal.Ballot {
 }
 
 // runPaxosRequest runs a Paxos request on the local replica. It calls done once the result is
-// durable and the epoch has been rechecked. from identifies the proposing process, and is 0 for
-// this one.
+// durable and the ring epoch has been rechecked. from is the proposing node's process ID, or 0 if
+// this node is the proposer.
 //
 // If this node is the proposer, runPaxosRequest records the proposed value in the current segment
 // of the backup log before it returns, even if the local replica rejects the proposal. Other owners

@@ -34,13 +34,14 @@ const (
 	MaxItems = 100
 	MaxBytes = 4 << 20
 
-	// attemptDeadline is the age at which a pending attempt becomes overdue. A request that is
-	// blocked by an overdue attempt aborts that attempt.
+	// attemptDeadline is how long a transaction attempt may stay uncommitted before it is overdue.
+	// A request that is blocked by the lock of an overdue attempt aborts that attempt.
 	attemptDeadline = 3 * time.Second
 	// abandonedAge is the age at which background recovery aborts a pending attempt, even if no
 	// request is waiting for its locks.
 	abandonedAge = 15 * time.Second
-	// recordRetention is how long a finished record is kept, so that retries are recognized.
+	// recordRetention is how long the record of a finished transaction is kept, so that retries are
+	// recognized.
 	recordRetention = 10 * time.Minute
 	// cleanupTimeout limits the cleanup after an attempt commits or aborts: unlocking the items and
 	// updating the record.
@@ -51,10 +52,11 @@ const (
 	maxCleanups = 4096
 )
 
-// conflictBackoff paces the retries after a conflict.
+// conflictBackoff is the delay before a transaction or snapshot read retries after a conflict.
 var conflictBackoff = backoff.Policy{Min: 4 * time.Millisecond, Max: 250 * time.Millisecond}
 
-// Registers accesses linearizable items anywhere in the cluster, without resolving their locks.
+// Registers reads and writes linearizable items (CASPaxos registers) anywhere in the cluster. A
+// read returns a transaction's lock as stored, without checking whether the transaction has ended.
 type Registers interface {
 	// Read returns the item's committed state, including any lock. See
 	// coordinator.Coordinator.GetChosenState.
@@ -70,26 +72,28 @@ type Registers interface {
 type ChangeResult struct {
 	// Refusal is the reason why the change was rejected, or coordinator.NotRefused.
 	Refusal coordinator.Refusal
-	// Blocker identifies the other attempt's lock if Refusal is coordinator.Locked.
+	// Blocker is the other transaction's lock on the item, if Refusal is coordinator.Locked.
 	Blocker *causal.Lock
 }
 
-// Step is a point in the protocol at which tests can stop a coordinator.
+// ProtocolStep is a point in two-phase commit at which tests can pause or kill the coordinator (see
+// Observer).
 type Step string
 
-// The steps of an attempt. StepItemLocked and StepItemUnlocked occur once for each item.
+// The points that a transaction attempt reports to the Observer.
 const (
-	StepBegun        Step = "begun"
-	StepItemLocked   Step = "item-locked"
-	StepLocked       Step = "locked"
-	StepCommitted    Step = "committed"
-	StepAborted      Step = "aborted"
-	StepItemUnlocked Step = "item-unlocked"
-	StepUnlocked     Step = "unlocked"
-	StepDone         Step = "done"
+	StepBegun        Step = "begun"         // the pending transaction record was created
+	StepItemLocked   Step = "item-locked"   // one item was locked; occurs once per item
+	StepLocked       Step = "locked"        // all items are locked
+	StepCommitted    Step = "committed"     // the record was marked as committed
+	StepAborted      Step = "aborted"       // the write that aborts the record has returned
+	StepItemUnlocked Step = "item-unlocked" // the unlock of one item has returned; occurs once per item
+	StepUnlocked     Step = "unlocked"      // all items of a committed transaction are unlocked
+	StepDone         Step = "done"          // the write that marks the record as done has returned
 )
 
-// Observer is called after each step, possibly concurrently. It may block.
+// Observer is a test hook that is called after each ProtocolStep, possibly concurrently. It may
+// block.
 type Observer interface{ AfterStep(Step) }
 
 // Options holds the dependencies of a Manager. Only Observer is optional.
@@ -107,15 +111,19 @@ type Options struct {
 type Manager struct {
 	o Options
 
-	mu sync.Mutex // orders the start of a cleanup with stop
-	// lifetime is the parent context of all cleanups. stop cancels it.
+	mu sync.Mutex // prevents a cleanup from starting while stop is called
+	// cleanupCtx is the parent context of the goroutines that unlock items after a commit or abort
+	// (see cleanUp). stop cancels it.
 	lifetime    context.Context
 	stop        context.CancelFunc
 	cleanups    sync.WaitGroup
 	numCleanups atomic.Int64
 
+	// Counters for Stats: committed transactions, transactions with a refused action, attempts that
+	// met a conflict, and overdue attempts that this node aborted.
 	committed, rejected, conflicts, timedOut atomic.Uint64
-	stuckLocks, stuckRecords                 atomic.Int64
+	// The numbers of locks and transaction records that the latest recovery scan failed to resolve.
+	stuckLocks, stuckRecords atomic.Int64
 }
 
 // New returns a Manager. The caller must also call Run.
@@ -139,7 +147,7 @@ func (m *Manager) observe(s Step) {
 	}
 }
 
-// newID returns an ID for an attempt or for a write to a record.
+// newID returns a new ID for a transaction attempt or for a write to a transaction record.
 func (m *Manager) newID() (causal.RequestID, error) {
 	return causal.NewRequestID(m.o.Clock.Peek().Millis(), m.o.Rand)
 }
@@ -175,6 +183,8 @@ func (m *Manager) cleanUp(ctx context.Context, f func(ctx context.Context, proce
 	workers.SleepOrWake(ctx, maxCleanupWait, proceed)
 }
 
+// admitCleanup registers a cleanup goroutine. It returns false if the Manager has stopped or too
+// many are running.
 func (m *Manager) admitCleanup() bool {
 	m.mu.Lock()
 	defer m.mu.Unlock()

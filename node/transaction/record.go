@@ -22,12 +22,12 @@ const (
 	done      = pb.TransactionRecord_PHASE_DONE
 )
 
-// record is one immutable state of a transaction record. If the record does not exist, only key is
-// set, and GetPhase returns aborted.
+// record is an immutable copy of a transaction record, the item that stores whether a transaction
+// has committed. If that item does not exist, only key is set, and GetPhase returns phaseAborted.
 type record struct {
 	*pb.TransactionRecord
 	key     [16]byte
-	encoded []byte
+	encoded []byte // the stored value, which swapRecord uses as its compare-and-set condition
 }
 
 // decodeRecord decodes a transaction record from s, the state of the item that stores it.
@@ -52,13 +52,14 @@ func (r record) hasCommitted() bool { return r.GetPhase() == committed || r.GetP
 
 func (r record) isUnfinished() bool { return r.GetPhase() == pending || r.GetPhase() == committed }
 
-// age returns the time since an attempt began.
+// attemptAge returns the time since a transaction attempt began.
 func age(attempt causal.RequestID, now causal.HLC) time.Duration {
 	return time.Duration(now.Millis()-attempt.Millis()) * time.Millisecond
 }
 
-// inPhase returns a copy of the record in the given phase, with the rejections in add appended. It
-// returns nil for an aborted record without rejections, because an absent record means the same.
+// withPhase returns a copy of the transaction record in the given phase, with add appended to its
+// list of rejected requests. It returns nil for an aborted record with an empty list, because an
+// absent record means the same.
 func (r record) inPhase(phase pb.TransactionRecord_Phase, add ...*pb.TransactionRecord_Rejection) *pb.TransactionRecord {
 	next := &pb.TransactionRecord{
 		Phase: phase, Attempt: r.GetAttempt(), Fingerprint: r.GetFingerprint(),
@@ -73,10 +74,11 @@ func (r record) inPhase(phase pb.TransactionRecord_Phase, add ...*pb.Transaction
 	return next
 }
 
-// recentRejections returns the rejections that the record must keep. A stored rejection stops a
-// delayed copy of the rejected request from starting a new attempt. Such a copy is accepted for one
-// retry window, and its write to the record can take effect during a second. The third window is a
-// margin.
+// recentRejections returns the rejected requests that the transaction record must still list. An
+// entry stops a delayed duplicate of the request from starting a new attempt.
+//
+// Entries are kept for three times causal.RetryWindow: one window in which the duplicate is
+// accepted, one in which its write to the record can still take effect, and one as a margin.
 func (r record) recentRejections(now causal.HLC) []*pb.TransactionRecord_Rejection {
 	return slices.DeleteFunc(slices.Clone(r.GetRejections()), func(x *pb.TransactionRecord_Rejection) bool {
 		id, err := causal.ParseRequestID(x.GetRequestId())

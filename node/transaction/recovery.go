@@ -19,9 +19,9 @@ import (
 	"github.com/starling-db/starling/storage"
 )
 
-// Recovery needs no log: every node looks for overdue attempts in its own replicas. Every recovery
-// step is a conditional write, so it is harmless if a replica is stale or if several nodes recover
-// the same attempt.
+// Recovery finishes or aborts transactions whose coordinator has failed. It needs no log: every
+// node scans its own replicas for old locks and transaction records. Recovery uses only conditional
+// writes, so it is harmless if a replica is stale or if several nodes recover the same transaction.
 
 const (
 	// lockSweepInterval is the time between scans for overdue locks. If a coordinator fails after
@@ -52,10 +52,11 @@ func (m *Manager) Run(ctx context.Context, ready <-chan struct{}) {
 	loops.Wait()
 }
 
-// sweep is one pass of recovery.
+// sweep is one scan for abandoned locks or transaction records. It tracks the goroutines that
+// recover them.
 type sweep struct {
 	group  errgroup.Group
-	failed atomic.Int64
+	failed atomic.Int64 // number of recoveries that returned an error
 }
 
 // start runs f, which recovers one lock or record, on a new goroutine. It blocks while too many
@@ -72,8 +73,9 @@ func (s *sweep) start(ctx context.Context, f func(context.Context) error) {
 	})
 }
 
-// sweepEvery runs a sweep about once per interval until ctx is done. find starts the sweep's
-// recoveries. After each sweep, stuck is set to the number of recoveries that failed.
+// sweepEvery calls find about once per interval until ctx is done. find scans for abandoned locks
+// or transaction records, and starts a recovery for each. After each scan, stuck is set to the
+// number of recoveries that failed.
 func (m *Manager) sweepEvery(
 	ctx context.Context, interval time.Duration, find func(context.Context, *sweep) error, stuck *atomic.Int64,
 ) {
@@ -91,6 +93,7 @@ func (m *Manager) sweepEvery(
 	}
 }
 
+// recoverOverdueLocks starts a recovery for each local lock that is older than attemptDeadline.
 func (m *Manager) findLocks(ctx context.Context, s *sweep) error {
 	return m.o.Store.Acceptor().ForEachLockedItem(ctx, func(k storage.Key, state causal.State) {
 		l := state.Lock()
@@ -106,6 +109,7 @@ func (m *Manager) findLocks(ctx context.Context, s *sweep) error {
 	})
 }
 
+// recoverAbandonedRecords starts a recovery for each abandoned transaction record on this node.
 func (m *Manager) findRecords(ctx context.Context, s *sweep) error {
 	b, _ := m.o.Metadata.Snapshot().TransactionRecords()
 	pause := budget.NewScanPacer(ctx)
@@ -126,7 +130,8 @@ func (m *Manager) findRecords(ctx context.Context, s *sweep) error {
 	}
 }
 
-// abandonedRecord decodes a stored record if it is unfinished and overdue.
+// abandonedRecord decodes a stored transaction record. ok is true only if the transaction is
+// unfinished (its record has no TTL yet) and at least abandonedAge old.
 func abandonedRecord(item storage.RangeItem, now causal.HLC) (r record, ok bool) {
 	if !item.State.Live() || item.State.Versions[0].ExpiresAt != 0 {
 		return r, false
@@ -139,9 +144,9 @@ func abandonedRecord(item storage.RangeItem, now causal.HLC) (r record, ok bool)
 	return r, err == nil && age(r.attempt(), now) >= abandonedAge
 }
 
-// abortOrFinish ends the attempt that the record known refers to. It aborts a pending attempt, and
-// applies the writes of a committed one. It first rereads the record, because known may be
-// outdated, or may be a Paxos proposal that was never chosen.
+// abortOrFinish aborts a pending transaction attempt, or applies the writes of a committed one.
+// known is the caller's copy of the attempt's record. abortOrFinish first rereads the record,
+// because the copy may be outdated, or may be a Paxos proposal that was never chosen.
 func (m *Manager) abortOrFinish(ctx context.Context, known record) error {
 	for {
 		r, err := m.readRecord(ctx, known.key)

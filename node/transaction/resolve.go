@@ -25,7 +25,9 @@ func (m *Manager) ResolveLock(
 	}
 	switch {
 	case r.GetPhase() == pending:
-		admission.ReleasePermit(ctx) // waiting for a lock is no sign of load
+		// Exempt the request from the adaptive concurrency limit. Time spent waiting for a lock
+		// does not mean that the node is overloaded.
+		admission.ReleasePermit(ctx)
 		return true, nil
 	case r.hasCommitted():
 		return false, m.unlock(ctx, item, l.Attempt, coordinator.ApplyLock)

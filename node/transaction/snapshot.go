@@ -58,7 +58,7 @@ func sameVersion(a, b coordinator.GetResult) bool {
 	return len(x) == len(y) && (len(x) == 0 || x[0].Dot == y[0].Dot && x[0].Tombstone == y[0].Tombstone)
 }
 
-// collect reads each item once.
+// readEachOnce reads the items concurrently. It fails if their total size exceeds MaxBytes.
 func collect(ctx context.Context, r Reader, gets []coordinator.GetRequest) ([]coordinator.GetResult, error) {
 	results := make([]coordinator.GetResult, len(gets))
 	var total atomic.Int64
@@ -66,7 +66,7 @@ func collect(ctx context.Context, r Reader, gets []coordinator.GetRequest) ([]co
 	reads.SetLimit(maxConcurrentReads)
 	for i, get := range gets {
 		reads.Go(func() (err error) {
-			if ctx.Err() != nil { // a read would still send its messages
+			if ctx.Err() != nil { // GetLinearizable would contact the owners even though ctx has ended
 				return ctx.Err()
 			}
 			if results[i], err = r.GetLinearizable(ctx, get); err != nil {

@@ -40,7 +40,8 @@ type Request struct {
 	Actions  []Action
 }
 
-// Action is a transaction's change to one item. Change.Step has only its Kind set.
+// Action is a transaction's condition or write on one item. In Change.TxnStep, the caller sets only
+// Kind, and the Manager fills in the rest when it locks the item.
 type Action struct {
 	Item causal.ItemKey
 	// BucketCreated is the creation time of the item's bucket. Cleanup uses it to tell whether the
@@ -54,7 +55,8 @@ type Result struct {
 	Refusal coordinator.Refusal
 	// RefusedActionIndex is the index in Request.Actions of the refused action.
 	RefusedActionIndex int
-	// Repeated reports that an earlier request decided the outcome.
+	// Repeated reports that this is the stored outcome of an earlier request with the same ID or
+	// idempotency token.
 	Repeated bool
 }
 
@@ -107,9 +109,9 @@ func isExpired(ctx context.Context) bool {
 	return ok && !time.Now().Before(deadline)
 }
 
-// NotApplied converts the error of a step that failed before the commit. Even if the step's own
-// outcome is unknown, the transaction has definitely not committed. NotApplied therefore reports an
-// unknown outcome as QUORUM_UNAVAILABLE.
+// NotApplied converts an error that occurred before a transaction's commit, such as a failure to
+// lock an item. Even if that operation's outcome is unknown, the transaction has definitely not
+// committed. NotApplied therefore reports an unknown outcome as QUORUM_UNAVAILABLE.
 func NotApplied(err error) error {
 	f := *rpcerr.From(err)
 	if rpcerr.ClassifyCoordinatorError(err).MayHaveApplied {
@@ -119,8 +121,8 @@ func NotApplied(err error) error {
 	return &f
 }
 
-// attempt runs the protocol once. It never waits for another transaction while it holds locks, so
-// transactions cannot deadlock.
+// attempt runs two-phase commit once. It never waits for another transaction while it holds locks,
+// so transactions cannot deadlock.
 func (m *Manager) attempt(ctx context.Context, req *Request) (Result, error) {
 	r, earlier, err := m.begin(ctx, req)
 	if err != nil || earlier.Repeated {
@@ -136,7 +138,8 @@ func (m *Manager) attempt(ctx context.Context, req *Request) (Result, error) {
 	return m.commit(ctx, r)
 }
 
-// begin creates the pending record of a new attempt, or returns the request's earlier result.
+// begin creates a pending transaction record for a new attempt. If the request was already
+// committed or rejected, it returns that result as earlier instead.
 func (m *Manager) begin(ctx context.Context, req *Request) (r record, earlier Result, err error) {
 	for old := (record{key: req.Record}); ; {
 		// A request older than the retry window may look up its outcome, but must not start an
@@ -163,7 +166,8 @@ func (m *Manager) begin(ctx context.Context, req *Request) (r record, earlier Re
 	}
 }
 
-// createRecord tries to replace old, which is absent or aborted, by the record of a new attempt.
+// createRecord tries to store a pending transaction record for a new attempt, by compare-and-set.
+// old is the expected current record, which is absent or aborted.
 func (m *Manager) createRecord(ctx context.Context, req *Request, old record) (r record, created bool, err error) {
 	value, err := m.newPendingRecord(req, old)
 	if err != nil {
@@ -176,7 +180,8 @@ func (m *Manager) createRecord(ctx context.Context, req *Request, old record) (r
 	return r, created, nil
 }
 
-// newPendingRecord returns the value with which a new attempt replaces old.
+// newPendingRecord builds the transaction record of a new attempt. It carries over the recently
+// rejected requests from old, the record that it will replace.
 func (m *Manager) newPendingRecord(req *Request, old record) (*pb.TransactionRecord, error) {
 	attempt, err := m.newID()
 	if err != nil {
@@ -196,7 +201,8 @@ func (m *Manager) newPendingRecord(req *Request, old record) (*pb.TransactionRec
 	return value, nil
 }
 
-// readDecidedRecord reads a record, and returns errRetry while it is pending and not overdue.
+// readDecidedRecord reads the record of a committed or aborted transaction. If the transaction is
+// still pending, it aborts the transaction if that is overdue, and otherwise returns errRetry.
 func (m *Manager) readDecidedRecord(ctx context.Context, key [16]byte) (record, error) {
 	r, err := m.readRecord(ctx, key)
 	if err == nil {
@@ -227,13 +233,14 @@ type lockOutcome struct {
 
 func (l lockOutcome) failed() bool { return l.err != nil || l.refusal != coordinator.NotRefused }
 
-// rejects reports whether the item's state rules out the transaction, as a false condition does.
+// rejectsTransaction reports whether the lock was refused for a reason that fails the whole
+// transaction, such as a false condition. A conflict with another lock only causes a retry.
 func (l lockOutcome) rejects() bool {
 	return l.refusal != coordinator.NotRefused && l.refusal != coordinator.Locked && l.refusal != coordinator.StaleAttempt
 }
 
-// lock locks one item for the attempt of r. If another attempt has ended but still holds the lock,
-// lock resolves that lock and tries again.
+// lock locks one item for the transaction whose record is r. If a finished transaction attempt
+// still holds the item's lock, lock removes that lock (see ResolveLock) and tries again.
 func (m *Manager) lock(ctx context.Context, r record, a *Action) lockOutcome {
 	change := a.Change
 	change.Step.Record, change.Step.Attempt = r.key, r.attempt()
@@ -294,9 +301,9 @@ func (m *Manager) abort(ctx context.Context, req *Request, r record, locks []loc
 	case i < 0:
 		return Result{}, errRetry
 	case req.IsRetry || req.HasToken:
-		// Another request that shares the record may have aborted this attempt and committed the
-		// transaction. Report the rejection only after our own abort succeeds, which rules that
-		// out.
+		// A duplicate request (same ID or idempotency token) may have aborted this attempt and then
+		// committed the transaction itself. Report the rejection only after aborting the record by
+		// compare-and-set, which fails in that case.
 		next := r.inPhase(aborted)
 		if req.IsRetry { // a delayed copy of the request must not commit after this answer
 			next = r.inPhase(aborted, &pb.TransactionRecord_Rejection{
