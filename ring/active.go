@@ -12,13 +12,14 @@ func (e *Epoch) Guardians(p, group int) []NodeID {
 // rebalance is in progress, it equals Guardians.
 func (e *Epoch) NextGuardians(p, group int) []NodeID { return e.nextPlacement(group).coordinators(p) }
 
-// IsOwner reports whether id owns partition p for the given replication group in Base or Next.
+// IsOwner reports whether id owns partition p for the given replication group, either in the
+// current layout (Base) or in the target layout of a rebalance (Next).
 func (e *Epoch) IsOwner(p, group int, id NodeID) bool {
 	return slices.Contains(e.Owners(p, group), id) || e.Joint() && slices.Contains(e.NextOwners(p, group), id)
 }
 
 // IsGuardian reports whether id is an eligible coordinator of partition p for the given replication
-// group in Base or Next.
+// group in the current layout (Base) or in the target layout of a rebalance (Next).
 func (e *Epoch) IsGuardian(p, group int, id NodeID) bool {
 	return slices.Contains(e.Guardians(p, group), id) || e.Joint() && slices.Contains(e.NextGuardians(p, group), id)
 }
@@ -31,10 +32,11 @@ func (e *Epoch) Shares(p, group int, a, b NodeID) bool {
 	return both(e.Owners(p, group)) || e.Joint() && both(e.NextOwners(p, group))
 }
 
-// ActiveOwners returns the union of partition p's owners in Base and Next. Owners in both layouts
-// come first. Owners only in Base come second, because they also have the data. Owners only in Next
-// come last, because they may not have streamed the data yet. In a stable epoch, it equals
-// [Epoch.Owners]. The caller must not modify the slice.
+// ActiveOwners returns the union of partition p's owners in the current layout (Base) and the
+// target layout of a rebalance (Next). Owners in both layouts come first. Owners only in Base come
+// second, because they also have the data. Owners only in Next come last, because they may not have
+// streamed the data yet. If no rebalance is in progress, it equals [Epoch.Owners]. The caller must
+// not modify the slice.
 func (e *Epoch) ActiveOwners(p, group int) []NodeID {
 	base := e.Owners(p, group)
 	if !e.Joint() {
@@ -57,9 +59,11 @@ func (e *Epoch) ActiveOwners(p, group int) []NodeID {
 	return out
 }
 
-// Preference returns every member of Base and Next once: first the [Epoch.ActiveOwners], then the
-// rest of the preference list in Base, then the rest of the preference list in Next. The caller
-// owns the slice. Preference walks the whole ring, so use [Epoch.Guardians] on the request path.
+// Preference returns the preference list of partition p, in which every member appears once. During
+// a rebalance, it lists the [Epoch.ActiveOwners] first, then the other nodes of the old layout
+// (Base), then those of the new layout (Next). The caller owns the slice. Preference walks the
+// whole ring, so the request path should use [Epoch.Guardians], which returns only the owners and
+// their fallbacks.
 func (e *Epoch) Preference(p, group int) []NodeID {
 	if !e.Joint() {
 		return e.basePlacement(group).preference(p)

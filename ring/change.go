@@ -102,8 +102,8 @@ func PlanChanges(l *Layout, changes []Change, version uint64) (*Layout, error) {
 // changeSet accumulates changes to a layout's members. Each node may appear in only one change, so
 // the order of the changes is irrelevant.
 type changeSet struct {
-	base         *Layout
-	members      map[NodeID]Member
+	base         *Layout           // the layout before the changes
+	members      map[NodeID]Member // the members after the changes so far
 	seen         map[NodeID]bool
 	replacements map[NodeID]Member // keyed by the ID of the replaced node
 }
@@ -148,7 +148,8 @@ func (s *changeSet) apply(c Change) string {
 	return ""
 }
 
-// markSeen records that a change refers to id. It returns the reason why that is invalid, or "".
+// markNodeChanged records that a change refers to id. It returns the reason why that is invalid, or
+// "".
 func (s *changeSet) markSeen(id NodeID) string {
 	switch {
 	case id.IsZero():

@@ -18,13 +18,15 @@ type Quorums struct {
 type Facts struct {
 	// Epoch returns the latest epoch that a node is known to have reached, or 0 if unknown.
 	Epoch func(NodeID) uint64
-	// Complete reports whether a node has finished streaming partition p for replication group n.
-	// origin is the epoch that introduced the owner set for which the node streamed; see
-	// [Epoch.Origin]. It is not called for origin 0, because the cluster's initial owners have all
-	// data by definition. Data streamed before a partition was split counts for all of its parts.
+	// Complete reports whether a node has finished streaming partition p for replication group n. A
+	// partition is streamed each time its owners change. origin selects one such change: it is the
+	// epoch in which the change began (see [Epoch.Origin]). Complete is not called for origin 0,
+	// because the cluster's initial owners have nothing to stream. Data streamed before a partition
+	// was split counts for all of its parts.
 	Complete func(node NodeID, p, n int, origin uint64) bool
 }
 
+// complete is like f.Complete, but returns true if the owners have never changed (origin is 0).
 func (f Facts) complete(node NodeID, p, n int, origin uint64) bool {
 	return origin == 0 || f.Complete(node, p, n, origin)
 }
@@ -38,7 +40,7 @@ const (
 	// began the rebalance. The remaining old owners must be too few to form a quorum. No read or
 	// write can then succeed on the old quorums alone.
 	OldFenced Rule = iota
-	// NewComplete requires that a write quorum of the owners in Next has all acknowledged writes.
+	// NewComplete requires that a write quorum of the new owners has all acknowledged writes.
 	NewComplete
 )
 
@@ -76,8 +78,8 @@ func (b Block) String() string {
 
 // MayCommit returns the conditions that prevent the rebalance from committing for buckets with the
 // given quorums, ordered by partition. The rebalance may be committed once the result is empty for
-// the quorums of every bucket. The result is always empty for a stable epoch, which [Epoch.Commit]
-// rejects.
+// the quorums of every bucket. The result is always empty if no rebalance is in progress, although
+// [Epoch.Commit] then fails.
 //
 // If a layout has fewer than N owners, the rules apply to the owners that exist. If R or W is
 // datacenter-aware, the rules apply per datacenter, and the result may have a separate Block for
@@ -124,9 +126,9 @@ func appendBlockIfUnmet(blocked []Block, b Block, owners []NodeID, satisfies fun
 func clampQuorum(owners, want int) int { return min(max(want, 1), owners) }
 
 // MayDrop reports whether a node may delete its data for a partition and replication group. This
-// requires that the node is not an owner in Base or Next, and that all owners in Base have complete
-// data. The first condition alone would keep the data on a quorum of owners, but could leave fewer
-// than N copies.
+// requires that the node is neither a current nor a future owner, and that all current owners have
+// complete data. The first condition alone would keep the data on a quorum of owners, but could
+// leave fewer than N copies.
 func (e *Epoch) MayDrop(node NodeID, p, group int, facts Facts) bool {
 	owners := e.Owners(p, group)
 	if slices.Contains(owners, node) || slices.Contains(e.NextOwners(p, group), node) {
@@ -143,11 +145,12 @@ func (e *Epoch) MayDrop(node NodeID, p, group int, facts Facts) bool {
 // Pull describes the range streaming that an owner must perform to have complete data for a
 // partition.
 type Pull struct {
-	// Origin identifies the owner set for which the data will be complete; see [Epoch.Origin].
+	// Origin is the epoch of the ownership change that made the streaming necessary; see
+	// [Epoch.Origin].
 	Origin uint64
-	// Sources lists the nodes to stream from. They are the owners in Base, which are the old owners
-	// before the commit and the new owners after it. If the node is itself a source, it counts
-	// without any transfer. The caller must not modify the slice.
+	// Sources lists the nodes to stream from, which are the partition's current owners: the old
+	// owners until the rebalance is committed, and the new owners afterward. If the streaming node
+	// is in the list, its own replica counts toward Need. The caller must not modify the slice.
 	Sources []NodeID
 	// Need is the number of distinct sources that must be read in full. Any N-W+1 sources intersect
 	// every write quorum, and any R sources include every value that a read has returned, even a
@@ -156,9 +159,9 @@ type Pull struct {
 }
 
 // Pull returns the range streaming that a node must perform for a partition, for buckets with the
-// given quorums. It returns false if there is none. In a joint epoch, every owner in Next of a
-// moving partition must stream it, including those that already own it. Pull does not check whether
-// the node has already finished.
+// given quorums. It returns false if there is none. If a rebalance changes a partition's owners,
+// every owner in the new layout must stream it, even a node that already owns it. Pull does not
+// check whether the node has already finished.
 //
 // Streaming can span several epochs. If the partition's owners change in the meantime (see
 // [Epoch.Changed]), the sources read so far no longer count toward Need, because a mix of old and

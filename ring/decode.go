@@ -86,6 +86,7 @@ func (d *decoder) zones() []string {
 	return zones
 }
 
+// members decodes a layout's members, which refer to their zones by index into zones.
 func (d *decoder) members(zones []string) []Member {
 	n := int(d.Uvarint("number of members", 0, MaxMembers))
 	used := make([]bool, len(zones))
@@ -114,6 +115,7 @@ func (d *decoder) members(zones []string) []Member {
 	return members
 }
 
+// owners decodes the concatenated owner lists of all partitions, as member indexes.
 func (d *decoder) owners(partitions, replicas, members int) []uint16 {
 	width := memberIndexBytes(members)
 	start := d.Off

@@ -5,9 +5,9 @@ import (
 	"slices"
 )
 
-// history decodes an ownership history (see ownerHistory). It validates that no epoch in it is
-// later than e.Number, and that no owner set was introduced after its partition's last ownership
-// change.
+// history decodes the tables that record when each partition changed owners (see ownerHistory).
+// cells is the number of entries per table. No entry may be later than e.Number, and a partition's
+// Epoch.Origin and Epoch.NextOrigin may not be later than its Epoch.Changed.
 func (d *decoder) history(e *Epoch, cells int) (t ownerHistory) {
 	t.lastChanged = d.epochTable("changed", cells, e.Number)
 	t.origin = d.epochTable("origin", cells, e.Number)

@@ -25,19 +25,22 @@ import (
 // The format, kind, log2 partitions and all replica counts are one byte each. Node IDs are 16 bytes
 // and bucket IDs are 8. IDs and owner indexes are big-endian, and every other number is an unsigned
 // varint. The history tables are lastChanged, origin and nextOrigin, in that order. Only a joint
-// epoch has the second layout (with at least as many partitions), the third table and the next N.
+// epoch (one with a rebalance in progress) has the second layout (with at least as many
+// partitions), the third table and the next N.
 //
-// Format 2 adds dedicated groups, and requires at least one. Format 3 also adds centers, and
-// requires that at least one names a datacenter. An epoch uses the lowest format that can represent
-// it, so that older releases can read it.
+// Format 2 adds "dedicated": the replication groups of buckets whose replication was changed. At
+// least one group must be present. Format 3 also adds "centers": replica counts per datacenter,
+// which at least one group must have. An epoch uses the lowest format that can represent it, so
+// that older releases can read it.
 const (
 	epochFormat              = 1
 	dedicatedGroupsFormat    = 2
 	datacenterReplicasFormat = 3
-	kindStable               = 0
-	kindJoint                = 1
+	kindStable               = 0 // the epoch has one layout
+	kindJoint                = 1 // a rebalance is in progress, so the epoch has two layouts
 )
 
+// format returns the lowest encoding format that can represent e.
 func (e *Epoch) format() byte {
 	switch {
 	case slices.ContainsFunc(e.dedicatedGroups, func(c dedicatedGroup) bool {
@@ -134,6 +137,7 @@ func memberIndexBytes(members int) int {
 	return 2
 }
 
+// appendEpochTable appends the run-length encoding of m, a table with the given number of cells.
 func appendEpochTable(dst []byte, m epochTable, cells int) []byte {
 	if m == nil {
 		dst = binary.AppendUvarint(dst, uint64(cells))

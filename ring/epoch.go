@@ -20,24 +20,25 @@ type Epoch struct {
 	// partitions as Base.
 	Next *Layout
 
-	// ownerHistory holds the ownership history of each partition for every N from 1 to MaxReplicas.
-	// It also covers values of N above the layout's Replicas because, when a cluster grows or
-	// shrinks, the owners for a larger N change at different epochs than those for a smaller N.
+	// ownerHistory records when each partition changed owners, separately for every replication
+	// factor N from 1 to MaxReplicas. That includes values of N above the number of nodes. For
+	// example, adding a fourth node changes the owners of every partition at N=5, but of only some
+	// partitions at N=3.
 	ownerHistory
 	// dedicatedGroups holds the additional replication groups of buckets whose replication was
 	// changed after their creation, one group per bucket (see Resized).
 	dedicatedGroups []dedicatedGroup
 }
 
-// Genesis returns epoch 0, a stable epoch with layout l in which [Epoch.Origin] is 0 for every
-// partition.
+// Genesis returns epoch 0, the first epoch of a new cluster. It has layout l, no rebalance in
+// progress and no past ownership changes.
 func Genesis(l *Layout) *Epoch { return &Epoch{Base: l} }
 
 // Joint reports whether a rebalance is in progress. Requests then need a quorum in both layouts.
 func (e *Epoch) Joint() bool { return e.Next != nil }
 
-// partitioningLayout returns the layout that defines the epoch's partitions: Next in a joint epoch,
-// because it may have more partitions, and Base otherwise.
+// partitioningLayout returns the layout by which the epoch numbers its partitions. During a
+// rebalance that is the target layout, Next, which may have more partitions. Otherwise it is Base.
 func (e *Epoch) partitioningLayout() *Layout {
 	if e.Joint() {
 		return e.Next
@@ -45,7 +46,8 @@ func (e *Epoch) partitioningLayout() *Layout {
 	return e.Base
 }
 
-// Partitions returns the number of partitions. In a joint epoch, this is the count in Next.
+// Partitions returns the number of partitions. During a rebalance, this is the count in the target
+// layout.
 func (e *Epoch) Partitions() int { return e.partitioningLayout().Partitions() }
 
 // PartitionOf returns the partition that contains t.
@@ -56,13 +58,14 @@ func (e *Epoch) PartitionRange(p int) (first, last Token) {
 	return e.partitioningLayout().PartitionRange(p)
 }
 
-// basePartition returns the partition of Base that contains p.
+// basePartition converts p to a partition number of the current layout, Base. The two numbers
+// differ only while a rebalance is splitting partitions.
 func (e *Epoch) basePartition(p int) int {
 	return p >> (e.Base.partitionShift - e.partitioningLayout().partitionShift)
 }
 
-// Owners returns the owners of partition p in Base. It is like [Layout.Owners], but also honors a
-// bucket's replica counts per datacenter.
+// Owners returns the owners of partition p in the current layout, Base. It is like [Layout.Owners],
+// but also honors a bucket's replica counts per datacenter.
 func (e *Epoch) Owners(p, group int) []NodeID {
 	return e.basePlacement(group).owners(e.basePartition(p))
 }
@@ -72,7 +75,8 @@ func (e *Epoch) Owners(p, group int) []NodeID {
 func (e *Epoch) NextOwners(p, group int) []NodeID { return e.nextPlacement(group).owners(p) }
 
 // Moves reports whether partition p is being rebalanced for the given replication group. If so,
-// requests for it need a quorum in both layouts, and its owners in Next stream its data.
+// requests for it need a quorum in both the old and the new layout, and its owners in the new
+// layout stream its data.
 func (e *Epoch) Moves(p, group int) bool {
 	return e.Joint() && e.Origin(p, group) != e.NextOrigin(p, group)
 }
@@ -86,17 +90,17 @@ func (e *Epoch) Changed(p, group int) uint64 {
 	return t.lastChanged.cell(cell)
 }
 
-// Origin returns the epoch that introduced the owner set of partition p in Base. The origin stays
-// the same for as long as the owners do, and a new owner set always gets a new origin. An owner
-// that has streamed the partition records the origin to identify the owner set for which its data
-// is complete.
+// Origin returns the epoch that began the rebalance through which partition p got its current
+// owners, or 0 if it still has its initial owners. The origin thus serves as a version number of
+// the owner set. A node that has streamed the partition records the origin, so that the record does
+// not count for a later change of owners.
 func (e *Epoch) Origin(p, group int) uint64 {
 	t, cell := e.historyCell(p, group)
 	return t.origin.cell(cell)
 }
 
-// NextOrigin is like [Epoch.Origin] for the owners in Next. It equals Origin if the partition is
-// not being rebalanced, and always in a stable epoch.
+// NextOrigin is like [Epoch.Origin] for the owners that partition p will have after the rebalance.
+// It equals Origin if the partition is not being rebalanced.
 func (e *Epoch) NextOrigin(p, group int) uint64 {
 	t, cell := e.historyCell(p, group)
 	if !e.Joint() {
@@ -110,7 +114,7 @@ type Verdict uint8
 
 // Results of an epoch check.
 const (
-	// Serve means that the request was planned with the current owners.
+	// Serve means that the request was routed to the current owners, so the replica may serve it.
 	Serve Verdict = iota
 	// Learn means that the request has a newer epoch, which the replica must fetch and persist
 	// before serving it.
@@ -134,10 +138,11 @@ func (v Verdict) String() string {
 	return "unknown"
 }
 
-// Fence performs a replica's epoch check on a request that was planned in requestEpoch. The replica
-// must derive the partition p from the item's token with e.PartitionOf, because the request's epoch
-// may number partitions differently. group is the replication group with which the request was
-// planned; use [Epoch.FenceBucket] to also check that it is still the bucket's group.
+// Fence checks whether a replica at epoch e may serve a request that its coordinator routed with
+// the ring of requestEpoch. The replica must derive the partition p from the item's token with
+// e.PartitionOf, because the request's epoch may number partitions differently. group is the
+// replication group with which the request was routed; use [Epoch.FenceBucket] to also check that
+// it is still the bucket's group.
 func (e *Epoch) Fence(requestEpoch uint64, p, group int) Verdict {
 	switch {
 	case requestEpoch > e.Number:
@@ -148,8 +153,8 @@ func (e *Epoch) Fence(requestEpoch uint64, p, group int) Verdict {
 	return Serve
 }
 
-// FenceBucket is like [Epoch.Fence], but also returns [Stale] if the bucket's replication group has
-// changed since the request was planned.
+// FenceBucket is like [Epoch.Fence], the check for requests that were routed with an outdated ring.
+// It also returns [Stale] if the bucket is no longer in the given replication group.
 func (e *Epoch) FenceBucket(requestEpoch uint64, p int, bucket uint64, group int) Verdict {
 	if v := e.Fence(requestEpoch, p, group); v != Serve || e.Column(bucket, group) == group {
 		return v

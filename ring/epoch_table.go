@@ -19,8 +19,8 @@ func (m epochTable) clone(cells int) epochTable {
 	return c
 }
 
-// split returns the table after each partition is split into parts. Every part inherits the row of
-// its parent.
+// split returns the table for a ring in which each partition is divided into the given number of
+// parts. Each new partition gets a copy of the original partition's row.
 func (m epochTable) split(parts, columns int) epochTable {
 	if m == nil || parts == 1 {
 		return m

@@ -42,11 +42,11 @@ type Layout struct {
 	partitionShift uint     // token >> partitionShift is the partition
 	topology
 	owners []uint16 // owner lists of all partitions, concatenated, as member indexes
-	ids    []NodeID // the same lists as node IDs
+	ids    []NodeID // the contents of owners, as node IDs
 
-	// prefixCache holds, for each partition, the first nodes of its preference list: the owners and
-	// their fallbacks. It is filled lazily without a lock, because concurrent callers store equal
-	// lists.
+	// preferenceCache holds, for each partition, the first nodes of its preference list: the owners
+	// and their fallbacks. It is filled lazily without a lock, because concurrent callers store
+	// equal lists.
 	prefixCache []atomic.Pointer[[]NodeID]
 }
 

@@ -15,7 +15,7 @@ type layoutDiff struct {
 
 func compareLayouts(a, b *Layout) *layoutDiff {
 	d := &layoutDiff{a: a, b: b, memberIndexInB: make([]int, len(a.members)), unmatched: make([]int, 0, 2*MaxReplicas)}
-	common := make([][2]int, 0, len(a.members)) // per node in both layouts: its DC in a and in b
+	common := make([][2]int, 0, len(a.members)) // old and new datacenter index of each node in both layouts
 	for i, m := range a.members {
 		j, ok := b.memberIndex(m.ID)
 		if d.memberIndexInB[i] = j; !ok {

@@ -3,15 +3,18 @@ package ring
 // ownerHistory records the epochs in which partitions changed owners. Each table has one row per
 // partition and one column per replication group. A cell is one entry of a table.
 type ownerHistory struct {
-	lastChanged epochTable // see Epoch.Changed
-	origin      epochTable // see Epoch.Origin
-	nextOrigin  epochTable // see Epoch.NextOrigin; set only during a rebalance
+	lastChanged epochTable // epoch in which a rebalance of the partition last began or ended
+	origin      epochTable // epoch that introduced the current owners; see Epoch.Origin
+	nextOrigin  epochTable // like origin, for the future owners; set only during a rebalance
 }
 
-// begin returns the ownership history for the joint epoch that starts a rebalance. No owner set is
-// marked as changing yet; see markMoved. Each partition is split into parts partitions (1 means no
-// split). columns is the number of replication groups, and cells is the number of entries per table
-// after the split. The caller may modify the lastChanged and nextOrigin tables of the result.
+// begin returns the ownership history for the epoch that starts a rebalance. The caller then calls
+// markMoved for each partition whose owners change, which is safe because the result has its own
+// lastChanged and nextOrigin tables.
+//
+// The rebalance divides each partition into the given number of parts (1 means no split). columns
+// is the number of replication groups, and cells is the number of entries per table after the
+// split.
 func (t *ownerHistory) begin(parts, columns, cells int) ownerHistory {
 	origin := t.origin.split(parts, columns)
 	return ownerHistory{lastChanged: t.lastChanged.split(parts, columns).clone(cells), origin: origin,

@@ -17,12 +17,12 @@ type placement struct {
 }
 
 // dcPlacement caches the owners and eligible coordinators of each partition for a placement with
-// per-datacenter replica counts. Like Layout.prefixCache, it is filled lazily.
+// per-datacenter replica counts. Like Layout.preferenceCache, it is filled lazily.
 type dcPlacement struct {
-	replicasPerDC    []int // owners per datacenter, capped at its number of nodes
-	numOwningMembers int   // number of members that appear in some owner list
-	owners           []atomic.Pointer[memberList]
-	coordinators     []atomic.Pointer[memberList]
+	replicasPerDC    []int                        // owners per datacenter, capped at its number of nodes
+	numOwningMembers int                          // number of members that appear in some owner list
+	owners           []atomic.Pointer[memberList] // indexed by partition
+	coordinators     []atomic.Pointer[memberList] // indexed by partition
 }
 
 // memberList is a list of nodes, both as member indexes and as IDs.

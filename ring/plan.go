@@ -36,10 +36,10 @@ type PlanInput struct {
 //     small zone or datacenter.
 //  3. Minimal movement. Assignments in Previous are kept as far as the other goals allow.
 //
-// Diversity is guaranteed. In a single datacenter, balance is guaranteed for every n up to the
-// number of zones, and for every n if there is only one zone. Otherwise, a new ring is very rarely
-// unbalanced. After a change, the balance can be off by up to a tenth of the partitions if each
-// zone has barely more nodes than it contributes to one owner list.
+// Diversity is guaranteed. In a single datacenter, balance is guaranteed if there is only one zone
+// or n is at most the number of zones. In other cases, a new ring is very rarely unbalanced. A
+// changed ring can be off by up to a tenth of the partitions if its zones are so small that an
+// owner list uses nearly every node of each zone.
 //
 // Minimal movement is approximate, but nearly optimal for three replicas: when one node joins, at
 // most one partition moves to a node other than the joining node. With more than three zones or

@@ -13,10 +13,10 @@ const typicalReplicas = 3
 var newOwnerCost = [MaxReplicas]int{1, 1, typicalReplicas - 1: 8, 1, 1, 1, 1}
 
 const (
-	// These constants limit how many random changes to the layout (attempts) one annealing pass
-	// tries. A pass calls annealer.run repeatedly. The first run makes attemptsPerRow attempts for
-	// each partition with a nonzero data movement cost. Each later run makes twice as many as the
-	// run before.
+	// These constants limit how many random changes to the layout (attempts) simulated annealing
+	// tries. One annealing pass cools down from the initial temperature several times. The first
+	// cooldown makes attemptsPerRow attempts for each partition that moves data to an existing
+	// node. Each later one makes twice as many as the one before.
 	//
 	// The budget of the first pass is attemptsPerPartition times the number of partitions. No pass
 	// exceeds maxAttemptsPerPass attempts, which take about a second.
@@ -26,9 +26,10 @@ const (
 	// twice the budget, for at most maxPasses passes and maxTotalAttempts attempts in all.
 	maxPasses, maxTotalAttempts = 5, 2 * maxAttemptsPerPass
 
-	// A move that increases the cost by d is accepted with probability 2^-(inverseTemp*d). The
-	// inverse temperature starts at initialInverseTemp, and the temperature falls to almost zero in
-	// coolingSteps steps. Integer arithmetic gives the same result on every machine.
+	// A random change that increases the data movement cost by d is accepted with probability
+	// 2^-(inverseTemp*d). The inverse temperature starts at initialInverseTemp, and the temperature
+	// falls to almost zero in coolingSteps steps. Integer arithmetic gives the same result on every
+	// machine.
 	initialInverseTemp, coolingSteps = 5, 64
 )
 
@@ -39,7 +40,7 @@ const (
 // A move is a small change to the grid that preserves the balance. There are two kinds. In trySwap,
 // two rows exchange their nodes in one column, and in any further columns that the zone constraints
 // require (a Kempe chain interchange). In tryAssign, one node replaces another, provided that both
-// stay within their slotBounds.
+// still own a balanced number of partitions (see slotBounds).
 //
 // The search concentrates on rows with a nonzero cost. A row has a cost if it makes an existing
 // node a new owner of the partition. Nodes that join the ring cost nothing, because they must
@@ -49,7 +50,7 @@ type annealer struct {
 	*slotBounds
 	rng splitMix
 	// surplusSlots[(N-1)*len(members)+node] is the number of partitions that the node owns at
-	// replication factor N, minus its minimum (minSlots).
+	// replication factor N, minus the fewest that it may own in a balanced layout.
 	surplusSlots []int
 	// moveCost[to][from] is the cost of moving a node between two positions of an owner list. from
 	// equals replicas if the node was not in the list.
@@ -57,11 +58,13 @@ type annealer struct {
 	rowCosts  []int // data movement cost of each row (partition)
 	totalCost int   // sum of rowCosts
 
-	nonzeroCostRows rowSet // rows whose data movement cost is not zero
-	highCostRows    rowSet // rows that cost at least newOwnerCost[typicalReplicas-1]
-	// rowsByNode[column*len(members)+node] lists the rows that have the node in that column.
+	nonzeroCostRows rowSet // partitions whose data movement cost is not zero
+	highCostRows    rowSet // partitions that cost at least as much as one new owner at N=3
+	// rowsByNode[m*len(members)+node] lists the partitions (rows) whose owner list has the node at
+	// position m.
 	rowsByNode [][]int
-	// rowIndex[row*replicas+column] is the index of the row in the rowsByNode list for that cell.
+	// indexInRowsByNode[p*replicas+m] is where partition p appears in the rowsByNode list of its
+	// owner at position m. It allows removal from that list in constant time.
 	rowIndex []int
 
 	// pairCounts[node*len(zoneSize)+zone] counts how often the node shares a partition with a node
@@ -69,7 +72,7 @@ type annealer struct {
 	pairCounts []int
 
 	inverseTemp              int              // inverse temperature; see acceptsMove
-	scratchRowP, scratchRowQ [MaxReplicas]int // scratch space for the two rows after a move
+	scratchRowP, scratchRowQ [MaxReplicas]int // scratch space for two modified owner lists
 }
 
 // anneal rearranges the complete layout in pl.cells so that less data has to move. It runs several
@@ -125,8 +128,8 @@ func (a *annealer) avoidableMoves() int {
 	return n
 }
 
-// gainedSlots compares each existing node's partition count with its count in the previous layout,
-// and sums the increases. Element N-1 of the result is the sum for replication factor N.
+// partitionsGained compares each existing node's partition count with its count in the previous
+// layout, and sums the increases. Element N-1 of the result is the sum for replication factor N.
 func (pl *planner) gainedSlots() []int {
 	sum := make([]int, pl.replicas)
 	oldCounts := pl.prefixCounts(pl.countColumns(pl.previousCells))
@@ -138,8 +141,8 @@ func (pl *planner) gainedSlots() []int {
 	return sum
 }
 
-// run tries the given number of random moves while it lowers the temperature step by step. It stops
-// early if the cost reaches its lower bound.
+// coolDown tries the given number of random changes to the layout while it lowers the annealing
+// temperature to almost zero. It stops early if the data movement cost reaches its lower bound.
 func (a *annealer) run(attempts int) {
 	lowerBound := a.minCost()
 	for i := range coolingSteps {
@@ -206,6 +209,8 @@ func (a *annealer) cellCost(p, m, node int) int {
 	return a.moveCost[m][a.previousColumn(p, node)]
 }
 
+// setRowCost records the data movement cost of partition p, and updates the total cost and the sets
+// of costly partitions.
 func (a *annealer) setRowCost(p, cost int) {
 	a.nonzeroCostRows.setPresent(p, cost > 0)
 	a.highCostRows.setPresent(p, cost >= newOwnerCost[typicalReplicas-1])
@@ -258,9 +263,10 @@ func (a *annealer) acceptsMove(delta int) bool {
 	return exponent <= 0 || exponent < 64 && a.rng.next()>>(64-exponent) == 0
 }
 
-// tryRandomMove tries one random change to a partition's owner list. It picks a partition that has
-// a nonzero cost or is owned by a joining node. A joining node costs nothing wherever it is, and
-// relocating it often lets another node return to its previous position.
+// tryRandomMove tries one random change to a partition's owner list. It picks a partition that
+// moves data to an existing node, or that is owned by a joining node. A joining node streams the
+// same amount whichever partitions it gets, and relocating it often lets an existing node keep its
+// previous position.
 func (a *annealer) tryRandomMove() {
 	m := a.rng.intN(a.replicas)
 	if len(a.newNodes) > 0 && a.rng.intN(4) == 0 {
@@ -305,6 +311,7 @@ func (a *annealer) trySwapForNode(p, m, node int) {
 	}
 }
 
+// randomNonzeroCostRow returns a random partition that has a data movement cost.
 func (a *annealer) randomNonzeroCostRow() int {
 	return a.nonzeroCostRows.rows[a.rng.intN(len(a.nonzeroCostRows.rows))]
 }
@@ -379,7 +386,8 @@ func (a *annealer) tryAssign(p, m, node int) {
 		return
 	}
 	// At each replication factor N with from < N <= to, node "in" gains the partition and node
-	// "out" loses it. Both nodes must stay within their slotBounds.
+	// "out" loses it. Both nodes must still own a balanced number of partitions afterward (see
+	// slotBounds).
 	from, to, in, out := m, a.replicas, node, other
 	y := slices.Index(row, node)
 	if y >= 0 {

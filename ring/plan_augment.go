@@ -2,19 +2,19 @@ package ring
 
 import "slices"
 
-// placeByAugmenting gives node one more cell in column m of the grid (see planner). holes lists the
-// rows in which that column is empty. The method is the fallback for placeBySwap, and is needed
-// only if rows contain several nodes from one zone or datacenter.
+// placeByAugmenting gives node position m in one more partition's owner list. holes lists the
+// partitions in which that position is empty. The method is the fallback for placeBySwap, and is
+// needed only if owner lists contain several nodes from one zone or datacenter.
 //
-// It finds the shortest augmenting path by breadth-first search: node takes the cell of a second
-// node, the second node takes the cell of a third, and so on until a node fits an empty cell. It
-// returns the remaining holes and reports whether it placed node.
+// It finds the shortest augmenting path by breadth-first search: node takes the place of a second
+// node in some list, the second node takes the place of a third, and so on until a node fits an
+// empty position. It returns the remaining holes and reports whether it placed node.
 func (pl *planner) placeByAugmenting(m, node int, holes []int) ([]int, bool) {
 	steps := make([]pathStep, len(pl.members))
 	for i := range steps {
 		steps[i].row = emptyCell
 	}
-	rows := make([][]int, len(pl.zoneSize)) // per zone: the rows that its nodes have yet to try
+	rows := make([][]int, len(pl.zoneSize)) // for each zone, the partitions that its nodes have yet to try
 	for queue := []int{node}; len(queue) > 0; queue = queue[1:] {
 		next := queue[0]
 		for i, p := range holes {
@@ -66,8 +66,8 @@ func (pl *planner) expandSearch(m int, queue, rows []int, steps []pathStep) (new
 	return queue, remaining
 }
 
-// pathStep describes how one node on an augmenting path is displaced: the node loses its position
-// in partition row to the node replacement.
+// pathStep is one link in the chain of replacements that placeByAugmenting searches for. row is the
+// partition in which a node loses its position, and replacement is the node that takes it.
 type pathStep struct{ row, replacement int }
 
 // applyPath applies the augmenting path that placeByAugmenting found. The path starts at node and

@@ -12,8 +12,8 @@ import (
 type slotBounds struct {
 	minSlots   []int  // the fewest partitions that the node may own
 	allowExtra []bool // whether the node may also own minSlots+1 partitions
-	// exchangePool gives the ID of each node's pool (see slotPools). The planner may move a
-	// partition from one node to another only if both are in the same pool.
+	// exchangePool groups the nodes that may trade partitions without unbalancing the layout: such
+	// nodes have the same value. See exchangePools.
 	exchangePool []int
 }
 
@@ -29,8 +29,10 @@ func (pl *planner) computeBounds(quota []int) *slotBounds {
 		}
 		pool := pl.slotPools(m, total)
 		b.exchangePool = append(b.exchangePool, pool...)
-		// For each pool, find the slotPriority of the last partition that was assigned and of the
-		// next one that would be. Nodes that tie at this boundary may trade a partition.
+		// Partitions are assigned in ascending order of slotPriority. For each pool of nodes, find
+		// the priority of the last assignment that was made and of the first that was not. If they
+		// tie, the choice between the tied nodes was arbitrary, so any of them may own the extra
+		// partition.
 		lastPriority, nextPriority := make([]float64, numPools), slices.Repeat([]float64{math.Inf(1)}, numPools)
 		for i, n := range total {
 			if n > 0 {
@@ -64,7 +66,7 @@ func (pl *planner) zoneCapacity(m, z int) int {
 	return pl.partitions * (pl.zonePassByDC[pl.zoneDC[z]][pl.dcPassByColumn[m]] + 1)
 }
 
-// slotPools returns a pool ID for each node. Nodes in the same pool may trade partitions at
+// exchangePools returns a pool ID for each node. Nodes in the same pool may trade partitions at
 // replication factor m+1. total holds each node's partition count at that factor.
 //
 // The weight of a zone or datacenter can entitle it to more replicas than zoneCapacity or

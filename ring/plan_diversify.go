@@ -38,11 +38,12 @@ func (pl *planner) diversifyZonePairs() {
 }
 
 // adjustPairCounts adds the owner list row to pairCounts if sign is 1, or removes it if sign is -1.
-// It returns the change in the imbalance score that diversifyZonePairs minimizes. The score sums
-// the square of each pair count and the weighted square of each row's total zone size.
+// It returns the change in the imbalance score that diversifyZonePairs minimizes. The score is a
+// sum of squares. It is lowest if every node shares partitions equally often with every zone, and
+// all owner lists have a similar mix of small and large zones.
 func (a *annealer) adjustPairCounts(row []int, sign int) (delta int) {
-	// size is the total size of the owners' zones. It is scaled so that an average zone counts as
-	// 4, and no zone counts as more than 16.
+	// size sums the node counts of the owners' zones. Each count is scaled so that a zone of
+	// average size contributes 4, and no zone contributes more than 16.
 	size := 0
 	for x, node := range row[:typicalReplicas] {
 		size += min(16, (4*a.zoneSize[a.memberZone[node]]*len(a.zoneSize)+len(a.members)/2)/len(a.members))

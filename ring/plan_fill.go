@@ -1,9 +1,9 @@
 package ring
 
-// assignOpenCells gives cells in column m of the grid (see planner) to the nodes that are below
-// their quota. The nodes take one cell at a time, round-robin, so that no node is left with only
-// the cells that are hard to fill. Only open cells change (see isReassignable), so a node may
-// remain below its quota.
+// assignOpenCells gives position m of the owner lists to nodes that hold that position less often
+// than their quota requires. The nodes take one partition at a time, round-robin, so that no node
+// is left with only the partitions that are hard to fill. A node can take only a position that is
+// empty or whose holder exceeds its quota, so it may remain below its own quota.
 func (pl *planner) assignOpenCells(m int) {
 	open := pl.groupByNewOwnerCount(pl.reassignableRows(m))
 	lost := pl.formerRowsByNode()
@@ -31,6 +31,7 @@ func (pl *planner) isReassignable(p, m int) bool {
 	return node == emptyCell || *pl.unmetQuotaAt(m, node) < 0
 }
 
+// reassignableRows returns the partitions in whose owner list another node may take position m.
 func (pl *planner) reassignableRows(m int) []int {
 	var open []int
 	for p := range pl.partitions {
@@ -64,6 +65,7 @@ func (pl *planner) formerRowsByNode() [][]int {
 	return lost
 }
 
+// rowContains reports whether node is in partition p's owner list.
 func (pl *planner) rowContains(p, node int) bool {
 	for _, other := range pl.row(p) {
 		if other == node {
@@ -161,8 +163,8 @@ func (pl *planner) releaseSurplus(m int) {
 // fillColumn assigns a node to position m of every owner list, which is column m of the grid. It
 // tries direct assignments first, and then swaps between partitions.
 //
-// Quota that a node could not meet in one column carries over to the next. The nodes may therefore
-// need more cells than this column has free.
+// A node's quota is the number of lists in which it should hold a position. Any shortfall at
+// position m-1 is added to the quota for m, so the quotas may exceed the number of free positions.
 func (pl *planner) fillColumn(m int) {
 	pl.reorderRows(m)
 	pl.assignOpenCells(m)
@@ -178,10 +180,11 @@ func (pl *planner) fillColumn(m int) {
 	pl.fillRemainingHoles(m)
 }
 
-// fillRemainingHoles fills the cells that are still empty in column m of the grid (see planner),
-// even if that exceeds a quota. Among the nodes that fit a cell, it picks the node with the largest
-// deficit. If no node fits, it makes room by removing conflicting nodes from later columns. Each
-// node's resulting surplus or shortfall carries over to the next column, if there is one.
+// fillRemainingHoles assigns position m in the owner lists where it is still empty, even if a node
+// then gets more partitions than its quota. Among the nodes that the placement constraints allow,
+// it picks the one furthest below its quota. If there is none, it removes conflicting nodes from
+// later positions. Each node's resulting surplus or shortfall carries over to position m+1, if
+// there is one.
 func (pl *planner) fillRemainingHoles(m int) {
 	for p := range pl.partitions {
 		if pl.row(p)[m] != emptyCell {
@@ -210,8 +213,8 @@ func (pl *planner) fillRemainingHoles(m int) {
 	}
 }
 
-// deficit returns how many more partitions node needs to meet its quotas for owner list positions m
-// and m+1.
+// quotaDeficit returns how many more partitions node needs to meet its quotas for owner list
+// positions m and m+1.
 func (pl *planner) deficit(m, node int) int {
 	n := *pl.unmetQuotaAt(m, node)
 	if m+1 < pl.replicas {

@@ -11,9 +11,9 @@ const (
 	// inserting new nodes.
 	maxJoinWork = 1 << 22
 
-	// These terms outweigh all others in the score of a candidate insertion (see
-	// displacementChain). emptyCellBonus favors an insertion that fills an empty position in an owner
-	// list. extraNewNodePenalty applies for each new node that is already in the list, so that a
+	// The planner scores each way to insert a new node into an owner list, and picks the highest
+	// score. These two terms outweigh all others. emptyCellBonus favors filling an empty position.
+	// extraNewNodePenalty applies for each new node that is already in the list, so that a
 	// partition keeps a quorum of owners that have its data, where possible.
 	emptyCellBonus, extraNewNodePenalty int64 = 1 << 54, -1 << 45
 )
@@ -29,9 +29,9 @@ const (
 type newNodeInserter struct {
 	*planner
 	*slotBounds
-	rowsExamined int // counts toward maxJoinWork
+	rowsExamined int // owner lists examined so far; limited by maxJoinWork
 	// surplusSlots[(N-1)*len(members)+node] is the number of partitions that an existing node owns
-	// at replication factor N, minus its minimum (minSlots).
+	// at replication factor N, minus the fewest that it may own in a balanced layout.
 	surplusSlots []int
 	// remainingSlots[N-1] is the number of partitions that the new nodes still need at replication
 	// factor N.
@@ -39,18 +39,19 @@ type newNodeInserter struct {
 	insertedPerRow []int // per partition: number of new nodes inserted
 	numCandidates  int   // partitions to compare for each insertion
 
-	// State of the search for the best displacementChain. A chain may take a node below its minimum
-	// partition count only at replication factors above firstRelaxedColumn.
-	firstRelaxedColumn int // lowered when the search finds no chain
-	current, best      displacementChain
+	// maxBalancedN is the highest replication factor at which an insertion must leave every node
+	// its minimum partition count. insert lowers it if no such insertion exists.
+	firstRelaxedColumn int
+	// current is the candidate insertion being built, and best is the highest-scoring one so far.
+	current, best displacementChain
 }
 
 // displacementChain describes how a partition's owner list (row) changes when a new node is
 // inserted.
 type displacementChain struct {
-	row       int // the partition, or emptyCell if no chain has been found
-	oldRow    []int
-	newRow    [MaxReplicas]int
+	row       int              // the partition, or emptyCell if no chain has been found
+	oldRow    []int            // the owner list before the insertion
+	newRow    [MaxReplicas]int // the owner list after the insertion
 	displaced [MaxReplicas]int // at index N-1: the node that is no longer among the first N owners
 	score     int64            // higher is better
 }
@@ -145,6 +146,7 @@ func (j *newNodeInserter) isBalanced() bool {
 	return slices.Max(j.remainingSlots) == 0
 }
 
+// initialRow returns partition p's previous owner list, with the new nodes inserted so far.
 func (j *newNodeInserter) initialRow(p int) []int {
 	return j.initialCells[p*j.replicas : (p+1)*j.replicas]
 }
@@ -229,9 +231,9 @@ func (j *newNodeInserter) displacementScore(m, node int) (gain int64, ok bool) {
 		return emptyCellBonus, true
 	}
 	idx := m*len(j.members) + node
-	// A node's surplus s is the number of partitions that it owns above minSlots. The gain is the
-	// decrease in the squared surplus: s² - (s-1)² = 2s - 1. If the node may also own minSlots+1
-	// partitions, s is measured from minSlots+0.5, which lowers the gain by 1.
+	// Imbalance is measured as s², where s is the number of partitions that the node owns above its
+	// minimum. Losing one partition reduces it by s² - (s-1)² = 2s - 1. If the node may also own
+	// one more than its minimum, its ideal count is 0.5 higher, which lowers the gain by 1.
 	gain = 2*int64(j.surplusSlots[idx]) - 1
 	if j.allowExtra[idx] {
 		gain--
@@ -239,8 +241,8 @@ func (j *newNodeInserter) displacementScore(m, node int) (gain int64, ok bool) {
 	if j.surplusSlots[idx] <= 0 {
 		gain *= int64(newOwnerCost[m]) * 64
 	}
-	// The fewer partitions the new nodes still need at this replication factor, the more the gain
-	// counts.
+	// Give more weight to replication factors at which the new nodes need few more partitions,
+	// because few chances remain to correct an imbalance there.
 	return gain << 20 / int64(j.remainingSlots[m]), m >= j.firstRelaxedColumn || j.surplusSlots[idx] > 0
 }
 

@@ -52,10 +52,12 @@ func (pl *planner) quotas() []int {
 // slotHeap is a min-heap of nodes. Its root is the node that should receive the next slot, which is
 // one position in one partition's owner list.
 type slotHeap struct {
-	weight        []uint64 // per node
+	weight        []uint64 // weight of each node, by member index
 	assignedSlots []int    // per node: slots assigned so far, over all owner list positions
-	previousSlots []int    // per node: slots in planner.initialCells, up to the current position
-	nodes         []int    // the heap of member indexes
+	// previousSlots is like assignedSlots for the layout from which planning starts. It breaks ties
+	// in favor of a node that already has the data.
+	previousSlots []int
+	nodes         []int // the heap of member indexes
 }
 
 func (h *slotHeap) Len() int { return len(h.nodes) }

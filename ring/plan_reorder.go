@@ -1,9 +1,10 @@
 package ring
 
-// reorderRows moves nodes within their owner lists (rows), to bring the nodes closer to their
-// quotas for position m. Such a move is cheap, because the node already owns the partition at the
-// higher replication factors. Only owners that are above their quota move or leave. reorderRows
-// tries three kinds of move, best first: trySwapInRow, tryDemoteOwner and tryPromoteOwner.
+// reorderRows moves nodes within their owner lists (rows), so that the number of lists in which
+// each node holds position m gets closer to its target (quota). Such a move is cheap, because the
+// node already owns the partition at the higher replication factors. Only owners that are above
+// their quota move or leave. reorderRows tries three kinds of move, best first: trySwapInRow,
+// tryDemoteOwner and tryPromoteOwner.
 func (pl *planner) reorderRows(m int) {
 	if !pl.hasPrevious {
 		return

@@ -7,13 +7,14 @@ import "math/bits"
 // planning stays within seconds at any size.
 const maxSwapWork = 1 << 20
 
-// placeBySwap puts node into an empty cell in column m of the grid (see planner). holes lists the
-// rows that have such a cell. It returns the remaining holes and reports whether it placed node.
+// placeBySwap puts node at position m of an owner list in which that position is empty. holes lists
+// the partitions that have such a list. It returns the remaining holes and reports whether it
+// placed node.
 //
-// If node conflicts with other nodes in the row, placeBySwap swaps those nodes with the nodes of a
-// second row, using the cheapest swap that it finds. Swapped nodes stay in their columns, so their
-// quotas are unaffected. Conflicting cells after column m are emptied, and fillColumn refills them
-// later.
+// If node conflicts with other owners in the list, for example by sharing their zone, placeBySwap
+// exchanges those owners with the owners of a second partition. It uses the exchange that moves the
+// least data among those it tries. Exchanged nodes keep their list positions, so the balance is
+// unaffected. Conflicting nodes after position m are removed, and fillColumn replaces them later.
 func (pl *planner) placeBySwap(m, node int, holes []int) ([]int, bool) {
 	budget := maxSwapWork / pl.partitions
 	candidates := pl.swapCandidates(m, node, budget)
@@ -49,8 +50,9 @@ func (pl *planner) placeBySwap(m, node int, holes []int) ([]int, bool) {
 // swap. A partition qualifies if its owner list has room for node: the owners before position m do
 // not conflict with node, and the owner at m is not interchangeable with node.
 //
-// Positions 0 to m of such a list never contain node. The round-robin pass that includes position m
-// (see assignPasses) has not used node's datacenter or zone either, unless the pass starts at m.
+// In other words, node is not at positions 0 to m of the list. Nor has its datacenter or zone been
+// used in the round-robin pass that includes position m (see assignPasses), unless that pass starts
+// at m.
 func (pl *planner) swapCandidates(m, node, limit int) []int {
 	var rows []int
 	start := int(hashInts(uint64(m), uint64(node)) % uint64(pl.partitions))
@@ -79,9 +81,10 @@ type rowSwap struct {
 // fails if this chain returns to position m or to a position that was already exchanged. If p == q,
 // node must fit without an exchange.
 //
-// The chain cannot fail if a list may contain each zone only once and q's list lacks node's zone.
-// It is then the alternating path in the proof of König's edge coloring theorem. In a ring with one
-// zone, the same holds for nodes instead of zones.
+// planSwap always succeeds if owner lists may contain each zone only once and q's list has no node
+// from node's zone. The exchanges then form the alternating path in the proof of König's edge
+// coloring theorem (see planner). In a ring with one zone, it always succeeds if q's list does not
+// contain node.
 func (pl *planner) planSwap(p, q, m, node int) (t rowSwap, ok bool) {
 	t.p, t.q = p, q
 	a, b := t.rowP[:pl.replicas], t.rowQ[:pl.replicas]
@@ -132,6 +135,7 @@ func (pl *planner) applySwap(t *rowSwap) {
 	}
 }
 
+// setRow replaces the owner list of partition p with row.
 func (pl *planner) setRow(p int, row []int) {
 	for m, node := range row {
 		pl.setCell(p, m, node)

@@ -30,19 +30,21 @@ type planner struct {
 	// dcPassByColumn[m] is the number of the pass that position m belongs to.
 	dcPassByColumn []int
 	// Each datacenter rotates through its zones in the same way. zonePassByDC[d][i] is the number
-	// of the zone pass for the node that datacenter d supplies in datacenter pass i.
+	// of the pass over datacenter d's zones in which d supplies its i-th node, counting from 0.
 	zonePassByDC [][]int
 
-	hasPrevious   bool   // whether there is a previous layout
-	onlyAddsNodes bool   // whether all previous members remain, unchanged
-	previousCells []int  // the previous grid in new member indexes; emptyCell for departed nodes
-	isNew         []bool // per node: whether it is absent from previousCells
+	hasPrevious   bool // whether there is a previous layout
+	onlyAddsNodes bool // whether all previous members remain, unchanged
+	// previousCells holds the previous layout's owner lists in the format of cells. Nodes that have
+	// left the ring appear as emptyCell.
+	previousCells []int
+	isNew         []bool // for each node, whether it owned nothing in the previous layout
 	newNodes      []int  // the nodes for which isNew is true
-	initialCells  []int  // the initial grid: previousCells with new nodes inserted
-	initialCounts []int  // countColumns(initialCells)
-	cells         []int  // the grid, in row-major order
-	// unmetQuota[column*len(members)+node] is the number of cells that the node still needs in the
-	// column to meet its quota. It is negative if the node exceeds its quota.
+	initialCells  []int  // where planning starts: previousCells with the new nodes inserted
+	initialCounts []int  // how often each node holds each list position in initialCells
+	cells         []int  // the owner lists being planned, concatenated, as member indexes
+	// unmetQuota[m*len(members)+node] is the number of additional owner lists in which the node
+	// needs position m for the layout to be balanced. It is negative if the node has too many.
 	unmetQuota []int
 }
 
@@ -187,9 +189,11 @@ func (pl *planner) conflicts(x, a, y, b int) bool {
 }
 
 // interchangeable reports whether the placement constraints treat nodes a and b alike at position m
-// of an owner list. That is true if a == b. It is also true if the nodes share a datacenter and m
-// is not the first position of a round-robin pass over the datacenters (see assignPasses). The same
-// rule applies to a shared zone and the pass over the zones.
+// of an owner list, so that exchanging them cannot resolve a conflict. That is true if a == b.
+//
+// An owner list uses each datacenter once per round-robin pass (see assignPasses). Two nodes of one
+// datacenter are therefore also alike, unless m starts a new pass. The same rule applies to two
+// nodes of one zone and the passes over the zones.
 func (pl *planner) interchangeable(m, a, b int) bool {
 	if a == emptyCell || b == emptyCell || a == b {
 		return a == b

@@ -14,7 +14,8 @@ type Target struct {
 // Preference returns the full preference list of partition p, which contains every member once. The
 // owners come first, followed by the other nodes in clockwise order, spread across zones. The list
 // does not depend on the replication factor. The caller owns the slice. Preference walks the whole
-// ring, so use [Layout.Guardians] on the request path.
+// ring, so the request path should use [Layout.Guardians], which returns only the owners and their
+// fallbacks.
 func (l *Layout) Preference(p int) []NodeID { return l.buildPreference(p, len(l.members)) }
 
 // Guardians returns the eligible coordinators of partition p at replication factor n. These nodes

@@ -21,8 +21,9 @@ type Preview struct {
 type PreviewN struct {
 	// N is the replication factor after the rebalance.
 	N int
-	// Bucket is set if the entry covers a single bucket. It is zero if the entry covers all buckets
-	// that have had replication factor N since their creation.
+	// Bucket is set if the entry covers a single bucket, whose replication has been or will be
+	// changed. It is zero if the entry covers all buckets that have had replication factor N since
+	// their creation.
 	Bucket Resized
 	// Nodes lists the members of both layouts, sorted by ID.
 	Nodes []NodeChange
@@ -56,8 +57,8 @@ type PartitionMove struct {
 	// Partition is the partition number.
 	Partition int
 	// Sources and Pullers are the ordered owners before and after the rebalance. [Epoch.Pull]
-	// determines how many sources each puller must stream from. The caller must not modify the
-	// slices.
+	// determines how many sources each node in Pullers must stream from. The caller must not modify
+	// the slices.
 	Sources, Pullers []NodeID
 }
 
@@ -71,9 +72,9 @@ type ZoneSpread struct {
 	Zones, Want int
 }
 
-// Preview describes how a rebalance to next, with the given resizes, would affect the buckets in
-// the given replication groups. The groups may be in any order, and those of resized buckets are
-// included automatically. Preview returns the same errors as [Epoch.Begin].
+// Preview describes the effects of a rebalance to the layout next, without starting it. resizes
+// lists the buckets whose replication would change. The result covers those buckets and the given
+// replication groups, which may be in any order. Preview returns the same errors as [Epoch.Begin].
 func (e *Epoch) Preview(next *Layout, groups []int, resizes ...Resize) (*Preview, error) {
 	j, err := e.Begin(next, resizes...)
 	if err != nil {
@@ -190,7 +191,7 @@ func (e *Epoch) partitionMoves(group int) (moves []PartitionMove) {
 func (s placement) zoneSpread() ZoneSpread {
 	l := s.layout
 	worst := ZoneSpread{Prefix: len(s.ownerIndexes(0))}
-	seen := make([]int, len(l.zoneSize)) // per zone: 1 + the last partition that used it
+	seen := make([]int, len(l.zoneSize)) // seen[z] == p+1 if zone z was already counted for partition p
 	replicas := make([]int, len(l.dcSize))
 	for p := range l.Partitions() {
 		clear(replicas)

@@ -12,14 +12,14 @@ import (
 type Resized struct {
 	// Bucket is the bucket's ID, which is never 0.
 	Bucket uint64
-	// Made is the replication factor with which the bucket was created. Shared replication groups
-	// are numbered by replication factor, so Made also identifies the bucket's group before its
-	// first resize.
+	// Made is the replication factor with which the bucket was created. It is also the number of
+	// the bucket's original replication group, because all buckets created with replication factor
+	// N start in group N.
 	Made int
 	// Since is the epoch in which the bucket got its own replication group.
 	Since uint64
-	// N and Next are the replication factors in the Base and Next layouts. They differ only during
-	// a rebalance that changes the replication factor.
+	// N and Next are the replication factors before and after the current rebalance. They differ
+	// only during a rebalance that changes the replication factor.
 	N, Next int
 	// Centers and NextCenters are the corresponding replica counts per datacenter, or nil if the
 	// replicas are spread evenly.
@@ -39,25 +39,29 @@ type Resize struct {
 	Centers Centers
 }
 
-// dedicatedGroup is the replication group of a single resized bucket. The tables of its
+// dedicatedGroup is a replication group with a single bucket. A bucket gets such a group when its
+// replication factor or its replica counts per datacenter first change. The tables of the group's
 // ownerHistory have one entry per partition.
 type dedicatedGroup struct {
 	Resized
 	ownerHistory
-	base, next placement // in Epoch.Base and Epoch.Next; next is set only during a rebalance
+	// base and next select the bucket's owners in the current layout and in the target layout of a
+	// rebalance. next is set only during a rebalance.
+	base, next placement
 }
 
 const (
 	// maxDedicatedGroups limits the number of single-bucket replication groups, because the storage
 	// keys of replica watermarks encode the group number in one byte.
 	maxDedicatedGroups = 255 - MaxReplicas
-	// maxDedicatedCells limits the product of the number of dedicated groups and the number of
+	// maxDedicatedCells limits the product of the number of single-bucket groups and the number of
 	// partitions. That product determines the size of the groups' ownership history. The history is
 	// part of the encoded epoch, which must fit in a Paxos value.
 	maxDedicatedCells = MaxPartitions
 )
 
-// dedicatedGroupLimit returns the maximum number of dedicated groups for a partition count.
+// dedicatedGroupLimit returns how many buckets can have their own replication group in a ring with
+// the given number of partitions.
 func dedicatedGroupLimit(partitions int) int {
 	return min(maxDedicatedGroups, maxDedicatedCells/partitions)
 }
@@ -89,7 +93,8 @@ func (e *Epoch) Resized(group int) (r Resized, ok bool) {
 	return r, false
 }
 
-// dedicatedGroup returns the dedicated group with the given number, or nil if there is none.
+// dedicatedGroup returns the single-bucket replication group with the given number, or nil if there
+// is none.
 func (e *Epoch) dedicatedGroup(group int) *dedicatedGroup {
 	if i := group - MaxReplicas - 1; i >= 0 && i < len(e.dedicatedGroups) {
 		return &e.dedicatedGroups[i]
@@ -97,7 +102,7 @@ func (e *Epoch) dedicatedGroup(group int) *dedicatedGroup {
 	return nil
 }
 
-// Replicas returns the replication factor of a replication group in Base.
+// Replicas returns the replication factor of a replication group in the current layout.
 func (e *Epoch) Replicas(group int) int {
 	if c := e.dedicatedGroup(group); c != nil {
 		return c.N
@@ -105,7 +110,8 @@ func (e *Epoch) Replicas(group int) int {
 	return group
 }
 
-// NextReplicas returns the replication factor of a replication group in Next.
+// NextReplicas returns the replication factor that a replication group will have after the current
+// rebalance, if any.
 func (e *Epoch) NextReplicas(group int) int {
 	if c := e.dedicatedGroup(group); c != nil {
 		return c.Next
@@ -113,7 +119,7 @@ func (e *Epoch) NextReplicas(group int) int {
 	return group
 }
 
-// basePlacement returns the replica placement of a replication group in Base.
+// basePlacement returns the replica placement of a replication group in the current layout, Base.
 func (e *Epoch) basePlacement(group int) placement {
 	if c := e.dedicatedGroup(group); c != nil {
 		return c.base
@@ -121,8 +127,8 @@ func (e *Epoch) basePlacement(group int) placement {
 	return placement{layout: e.Base, n: group}
 }
 
-// nextPlacement is like basePlacement for Next. If no rebalance is in progress, it equals
-// basePlacement.
+// nextPlacement is like basePlacement for Next, the target layout of a rebalance. If no rebalance
+// is in progress, it equals basePlacement.
 func (e *Epoch) nextPlacement(group int) placement {
 	switch c := e.dedicatedGroup(group); {
 	case !e.Joint():
@@ -144,8 +150,8 @@ func (e *Epoch) lastBucketDepartureEpoch(group int) (last uint64) {
 	return last
 }
 
-// historyCell returns the ownership history that covers a replication group, and the index of
-// partition p's cell in it.
+// historyCell locates the record of when partition p of a replication group changed owners. It
+// returns the tables that hold the record, and the record's index in each table.
 func (e *Epoch) historyCell(p, group int) (*ownerHistory, int) {
 	if c := e.dedicatedGroup(group); c != nil {
 		return &c.ownerHistory, p
@@ -221,7 +227,8 @@ func (e *Epoch) validateResize(r Resize, duplicate bool) error {
 	return nil
 }
 
-// ResizesTo returns the resizes that were passed to [Epoch.Begin] to create next from e.
+// ResizesTo returns the changes to bucket replication that were passed to [Epoch.Begin] to create
+// next from e.
 func (e *Epoch) ResizesTo(next *Epoch) (resizes []Resize) {
 	for i, c := range next.dedicatedGroups {
 		if i >= len(e.dedicatedGroups) || c.Next != e.dedicatedGroups[i].N ||

@@ -35,7 +35,7 @@ func (s placement) quorumRequirements(p, level int) (reqs []ownerRequirement) {
 }
 
 // oldOwnerRequirements returns how many old owners must have learned of the rebalance (reached the
-// joint epoch) so that the remaining ones cannot form a read or write quorum.
+// epoch that began it) so that the remaining ones cannot form a read or write quorum.
 func (e *Epoch) oldOwnerRequirements(p int, q Quorums) (reqs []ownerRequirement) {
 	for _, level := range []int{q.R, q.W} {
 		for _, req := range e.basePlacement(q.N).quorumRequirements(e.basePartition(p), level) {
@@ -62,7 +62,7 @@ func (e *Epoch) streamRequirements(p int, q Quorums) (reqs []ownerRequirement) {
 	return reqs
 }
 
-// SourcesNeeded returns the number of owners in Base from which partition p must be streamed to
+// SourcesNeeded returns the number of current owners from which partition p must be streamed to
 // preserve the guarantees of the given quorums; see [Pull.Need].
 func (e *Epoch) SourcesNeeded(p int, q Quorums) int {
 	base, p := e.basePlacement(q.N), e.basePartition(p)

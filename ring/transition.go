@@ -58,8 +58,8 @@ func (e *Epoch) Begin(next *Layout, resizes ...Resize) (*Epoch, error) {
 	return j, nil
 }
 
-// Commit returns the stable epoch that completes this joint epoch's rebalance, with Next as its
-// layout. Use [Epoch.MayCommit] to check that committing is safe.
+// Commit returns the epoch that completes the rebalance in progress. Its only layout is the
+// rebalance's target, e.Next. Use [Epoch.MayCommit] to check that committing is safe.
 func (e *Epoch) Commit() (*Epoch, error) {
 	if err := e.validateCommitOrAbort(); err != nil {
 		return nil, err
@@ -74,8 +74,8 @@ func (e *Epoch) Commit() (*Epoch, error) {
 	return next, nil
 }
 
-// Abort returns the stable epoch that cancels this joint epoch's rebalance, with Base as its
-// layout. Aborting is always safe. It undoes any partition split. A bucket that was being resized
+// Abort returns the epoch that cancels the rebalance in progress. Its only layout is the old one,
+// e.Base. Aborting is always safe. It undoes any partition split. A bucket that was being resized
 // returns to its previous replication factor but keeps its own replication group.
 func (e *Epoch) Abort() (*Epoch, error) {
 	if err := e.validateCommitOrAbort(); err != nil {

@@ -39,15 +39,16 @@ func (l *Layout) firstPerDatacenter(p int, quota []int, numListed int) []uint16 
 // later pass.
 type preferenceWalker struct {
 	layout     *Layout
-	visited    []bool           // indexed by member
+	visited    []bool           // whether the walk has reached each member, by member index
 	zoneCounts []int            // nodes in list from each zone
 	dcCounts   []int            // nodes in list from each datacenter
 	zonePasses []roundRobinPass // current round-robin pass over the zones of each datacenter
 	dcPass     roundRobinPass   // current round-robin pass over the datacenters
 	deferred   []uint16         // visited members that are waiting for a later pass
 	list       []uint16         // the preference list so far, as member indexes
-	// quota, if not nil, is the number of nodes required from each datacenter. The walker then
-	// ignores the passes over datacenters, which does not affect the order within a datacenter.
+	// quota, if not nil, is the number of nodes required from each datacenter. The list then need
+	// not alternate between datacenters. The nodes of any one datacenter still appear in the same
+	// order.
 	quota []int
 }
 
@@ -86,8 +87,9 @@ func (w *preferenceWalker) walk(p, numListed int, needMore func() bool) {
 	}
 }
 
-// resetPasses recomputes the current round-robin passes from the node counts, so that they are
-// correct even if the owner list does not follow round-robin order.
+// resetPasses works out which zones and datacenters are next in the round-robin order, from the
+// number of nodes that each has in the list. This works even if the owners at the start of the list
+// are not in round-robin order.
 func (w *preferenceWalker) resetPasses() {
 	for d, zones := range w.layout.dcZones {
 		w.zonePasses[d] = nextPass(zones, w.zoneCounts, w.layout.zoneSize)

@@ -2,9 +2,9 @@ package ring
 
 import "slices"
 
-// HoldsWriteQuorum reports whether a set of nodes contains a write quorum of partition p's owners
-// in e.Base. in(id) reports whether a node is in the set. If the set contains no quorum, every
-// write acknowledged at q.W is stored on an owner outside that set.
+// HoldsWriteQuorum reports whether a set of nodes contains a write quorum of partition p's current
+// owners. in(id) reports whether a node is in the set. If the set contains no quorum, every write
+// acknowledged at q.W is stored on an owner outside that set.
 func (e *Epoch) HoldsWriteQuorum(p int, q Quorums, in func(NodeID) bool) bool {
 	hasQuorum := func(d ownerRequirement) bool {
 		return countMatching(d.owners, in) >= clampQuorum(len(d.owners), d.need)

@@ -41,7 +41,8 @@ func (d *delegate) MergeRemoteState(encodedKeys []byte, _ bool) {
 	d.transport.keys.addPeerKeys(encodedKeys)
 }
 
-// NotifyAlive validates the node in each alive message. An error makes memberlist ignore it.
+// NotifyAlive is called for each gossip message that announces a node as alive. It validates the
+// node; an error makes memberlist ignore the message.
 func (d *delegate) NotifyAlive(n *memberlist.Node) error {
 	if n.Name == d.opts.ID.String() {
 		if hook := d.ownAliveHook.Load(); hook != nil {
@@ -140,7 +141,7 @@ func (d *delegate) enqueueEvent(n *memberlist.Node, alive bool) {
 	}
 	id, meta, err := decodeNode(n)
 	if err != nil {
-		return // already rejected by NotifyAlive
+		return // NotifyAlive has already rejected this malformed node
 	}
 	d.inbox.put(event{id: id, meta: meta, addr: n.Address(), alive: alive})
 }

@@ -31,13 +31,13 @@ type Detector struct {
 	mu                sync.Mutex
 	subscribers       []func(Change)
 	pendingChanges    []Change
-	deliveringChanges bool
+	deliveringChanges bool // a goroutine is passing pendingChanges to the subscribers
 }
 
 // nodeHealth is the detector's state for one node.
 type nodeHealth struct {
-	state       atomic.Uint32 // State
-	gossipState State         // Alive, Dead or Left
+	state       atomic.Uint32 // a State, based on both gossip and request outcomes
+	gossipState State         // Alive, Dead or Left, based on gossip alone
 	// deathDeferred is set if gossip declared the node dead during the grace period after a pause
 	// of this process (see Detector.inStallGracePeriod). Tick marks the node Dead when that period
 	// ends.

@@ -19,7 +19,8 @@ type DetectorOptions struct {
 	// time after which callers report a Timeout. The default is 100 ms.
 	//
 	// Consecutive timeouts make a node Suspect. A fast reply resets the timeout count. A slow reply
-	// resets the count only while the node is being probed.
+	// resets it only while the Detector is pinging the Suspect node to see whether it has
+	// recovered.
 	SlowReplyThreshold time.Duration
 }
 

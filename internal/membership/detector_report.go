@@ -62,7 +62,7 @@ func (d *Detector) markSuspect(id ring.NodeID, h *nodeHealth, now time.Time, rea
 		} else {
 			h.backoff = min(2*h.backoff, maxBackoff)
 		}
-		h.probing = true // treat the failed request as the first probe
+		h.probing = true // lets endProbe schedule the first probe
 		d.endProbe(h, now)
 		d.setState(id, h, Suspect, reason)
 	case Suspect:

@@ -39,12 +39,13 @@ type filteringTransport struct {
 	keys     *keyManager
 	log      *slog.Logger
 
+	// These counters of rejected traffic are reported in Stats.
 	numForeignCluster, numInvalid, numExcessStreams    atomic.Uint64
 	foreignClusterLogLimiter, invalidTrafficLogLimiter rate.Sometimes
 
 	packets     chan *memberlist.Packet
 	streams     chan net.Conn
-	streamSlots chan struct{}
+	streamSlots chan struct{} // semaphore that limits inbound streams to maxStreams
 
 	// Shutdown has two phases. close(closing) stops delivery to memberlist, and close(closed) stops
 	// packetLoop and streamLoop. In between, the loops keep receiving and discarding input, because
@@ -194,7 +195,7 @@ func (g *filteringTransport) acquireSlot(c net.Conn) *inboundStream {
 	return gc
 }
 
-// inboundStream is an inbound stream that releases its slot on Close.
+// inboundStream is an inbound stream that counts toward maxStreams until it is closed.
 type inboundStream struct {
 	net.Conn
 	transport *filteringTransport
@@ -222,7 +223,7 @@ func (g *filteringTransport) WriteTo(b []byte, addr string) (time.Time, error) {
 		return time.Time{}, err
 	}
 	ciphers := g.keys.current.Load()
-	if ciphers == nil { // no keys yet: drop the packet, as UDP may anyway
+	if ciphers == nil { // no encryption keys yet; drop the packet, since gossip tolerates loss
 		return time.Now(), nil
 	}
 	return g.Transport.WriteTo(ciphers.encrypt(b, body), addr)
@@ -255,7 +256,7 @@ func (g *filteringTransport) Shutdown() error {
 		close(g.closed)
 		g.mu.Lock()
 		for c := range g.conns {
-			_ = c.Conn.Close() // the goroutine that reads the stream fails and frees the slot
+			_ = c.Conn.Close() // the stream's reader then fails and calls inboundStream.Close
 		}
 		g.mu.Unlock()
 		g.wg.Wait()

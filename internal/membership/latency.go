@@ -19,10 +19,10 @@ const (
 
 // latencyTracker tracks a node's recent round-trip times. Reads are lock-free.
 type latencyTracker struct {
-	ewma, percentile atomic.Int64 // nanoseconds; 0: unknown
+	ewma, percentile atomic.Int64 // moving average and p95 in nanoseconds, or 0 if unknown
 
 	mu         sync.Mutex
-	recent     [latencyWindowSize]time.Duration
+	recent     [latencyWindowSize]time.Duration // ring buffer of the latest samples
 	numSamples int
 }
 

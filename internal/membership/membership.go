@@ -20,7 +20,7 @@ type Membership struct {
 	opts      Options
 	transport *filteringTransport
 	list      *memberlist.Memberlist
-	addr      string
+	addr      string // advertised gossip address, as IP:port
 
 	// meta is this node's encoded gossip metadata, which delegate.NodeMeta passes to memberlist. It
 	// is within memberlist's size limit.
@@ -37,8 +37,9 @@ type Membership struct {
 	// conflictCh notifies rejoinLoop of an address conflict. rejoinTrigger makes rejoinLoop retry
 	// soon and reset its backoff.
 	conflictCh, rejoinTrigger chan struct{}
-	// conflictRoundsLeft is set when a peer reports a different address for this node's ID. For
-	// that many more rounds, rejoinLoop also contacts live peers to announce the current address.
+	// conflictRoundsLeft is the number of further iterations in which rejoinLoop also contacts live
+	// peers, to announce this node's current address. It is set when a peer reports a different
+	// address for this node's ID.
 	conflictRoundsLeft atomic.Int32
 
 	numRefusedNodes, numAddressConflicts, numRejoins atomic.Uint64
@@ -48,7 +49,7 @@ type Membership struct {
 	*Table
 
 	cancel        context.CancelFunc
-	announcerDone chan struct{}
+	announcerDone chan struct{} // closed when announceLoop returns
 	wg            sync.WaitGroup
 	closeOnce     sync.Once
 	closeErr      error

@@ -50,7 +50,7 @@ type Roster interface {
 	ValidatePeer(*pb.GossipMeta) error
 }
 
-// openRoster knows no peers and accepts all nodes.
+// acceptAllRoster knows no peers and accepts all nodes.
 type openRoster struct{}
 
 func (openRoster) StoredGossipAddrs() []string       { return nil }
@@ -114,7 +114,8 @@ func (o Options) EnsureDefaults() Options {
 	return o
 }
 
-// maxClusterNameBytes leaves room for the label's prefix in the 255 bytes that memberlist allows.
+// maxClusterNameBytes keeps the label on each gossip message (labelPrefix plus the cluster name)
+// within the 255 bytes that memberlist allows.
 const maxClusterNameBytes = 200
 
 // Validate checks the options, before anything is started.
@@ -186,7 +187,7 @@ func checkMeta(id ring.NodeID, meta *pb.GossipMeta) error {
 	worst.Epoch, worst.Document = ^uint64(0), ^uint64(0)
 	worst.Attributes.Generation = ^uint64(0)
 	worst.Ready, worst.Leaving = true, true
-	worst.StorageFailed = false // it has the same size as Ready, and is never set together with it
+	worst.StorageFailed = false // never set together with Ready, and encodes to the same size
 	if n := proto.Size(worst); n > memberlist.MetaMaxSize {
 		return &MetaTooLongError{Size: n, Limit: memberlist.MetaMaxSize}
 	}

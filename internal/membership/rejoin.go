@@ -51,8 +51,8 @@ func (m *Membership) rejoinLoop(ctx context.Context) {
 	}
 }
 
-// TriggerRejoin schedules a rejoin round soon and resets the backoff. It is called when the node
-// learns of new peers or loses one. It does not block.
+// TriggerRejoin makes the node contact its missing peers soon, and resets the backoff between such
+// attempts. It is called when the node learns of new peers or loses one. It does not block.
 func (m *Membership) TriggerRejoin() {
 	workers.Notify(m.rejoinTrigger) // coalesces with a pending trigger
 }

@@ -23,7 +23,7 @@ import (
 // The label is authenticated as associated data. Nonces are random; at 24 bytes, collisions are
 // negligible.
 const (
-	// encryptedPacketType marks a sealed packet. It differs from all memberlist message types.
+	// encryptedPacketType marks an encrypted packet. It differs from all memberlist message types.
 	encryptedPacketType     = 0x73
 	keyIDSize               = 4
 	encryptionOverheadBytes = 1 + keyIDSize + chacha20poly1305.NonceSizeX + chacha20poly1305.Overhead
@@ -72,8 +72,8 @@ type packetKey struct {
 	aead cipher.AEAD
 }
 
-// UseKeys sets the cluster's shared keys and the policy for using them. Packets sealed with a valid
-// key are accepted regardless of the policy.
+// UseKeys sets the cluster's shared keys and the policy for using them. Packets encrypted with a
+// valid key are accepted regardless of the policy.
 func (m *Membership) UseKeys(keys keyring.Ring, policy KeyPolicy) {
 	m.transport.keys.setKeys(keys, policy)
 }
@@ -132,8 +132,8 @@ func newPacketKey(k keyring.Key) *packetKey {
 	return &packetKey{[keyIDSize]byte(k.Derive("gossip key id")), aead}
 }
 
-// encrypt returns the packet to send, sealed if encryption is enabled. body is the part of packet
-// after the label.
+// encrypt returns the packet to send, which is unchanged if encryption is disabled. body is the
+// part of packet after the cluster label, a header that stays in plaintext.
 func (s *cipherState) encrypt(packet, body []byte) []byte {
 	if s.encryptionKey == nil {
 		return packet

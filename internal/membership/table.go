@@ -44,8 +44,8 @@ type event struct {
 type eventQueue struct {
 	mu     sync.Mutex
 	events map[ring.NodeID]event
-	order  []ring.NodeID
-	wake   chan struct{}
+	order  []ring.NodeID // keys of events, in order of arrival
+	wake   chan struct{} // signals dispatchLoop that events are queued
 }
 
 func (b *eventQueue) put(e event) {

@@ -7,9 +7,9 @@ import (
 	pb "github.com/starling-db/starling/proto/starling/v1"
 )
 
-// usersBackupOutdatedSuffix marks a users backup (an archived copy of the users and permissions) as outdated.
-// The cluster metadata records the name of the newest such backup. If users or permissions change
-// afterward, the suffix is appended to the recorded name.
+// usersBackupOutdatedSuffix marks a users backup (an archived copy of the users and permissions) as
+// outdated. The cluster metadata records the name of the newest such backup. If users or
+// permissions change afterward, the suffix is appended to the recorded name.
 //
 // A metadata merge keeps the name that sorts last. The suffixed name sorts after the plain name but
 // before the names of later backups, so the mark stays until a newer backup is recorded.

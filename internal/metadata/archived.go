@@ -76,7 +76,7 @@ func (a *Archived) Buckets() (out []ArchivedBucket) {
 func (a *Archived) WasDroppedAtOrBefore(b *pb.Bucket, at causal.HLC) bool {
 	e := a.wire.GetBuckets()[b.GetName()]
 	switch created := e.GetBucket().GetCreatedHlc(); {
-	case e == nil: // b's entry was purged, or b did not exist yet
+	case e == nil: // b was dropped and its entry garbage collected, or b did not exist yet
 		collected := a.wire.GetForgottenHlc()
 		return b.GetCreatedHlc() <= collected && causal.HLC(collected) <= at
 	case e.GetBucket().GetId() != b.GetId(): // the name was reused

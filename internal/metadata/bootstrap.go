@@ -39,7 +39,7 @@ func (m *Manager) Bootstrap(ctx context.Context) error {
 				return fmt.Errorf("failed to bootstrap cluster %q: %w", m.opts.Cluster, err)
 			}
 		}
-		if m.Snapshot().Bootstrapped() { // recheck, so that a new decision is sent immediately
+		if m.Snapshot().Bootstrapped() { // advanceBootstrap may just have created the cluster
 			if attempts++; m.bootstrap.sendDecision(ctx) || attempts >= maxSendDecisionAttempts {
 				return nil
 			}
@@ -47,7 +47,9 @@ func (m *Manager) Bootstrap(ctx context.Context) error {
 	}
 }
 
-// advanceBootstrap executes one bootstrap step. It returns only errors that a retry cannot fix.
+// advanceBootstrap chooses and performs the next action toward creating the cluster: waiting,
+// proposing the initial members, collecting votes or abandoning a proposal. It returns only errors
+// that a retry cannot fix.
 func (b *bootstrapper) advanceBootstrap(ctx context.Context) error {
 	s := b.bootstrapView()
 	if seed := b.meta.opts.FirstSeed; seed != nil && s.awaitsBootstrapNode() && seed.IsSelf(ctx) {
@@ -121,7 +123,7 @@ func (b *bootstrapper) propose(ctx context.Context, members []Candidate) error {
 // exempt from that requirement.
 const tlsRequiredSuffix = "\x00grd"
 
-// newCluster builds the initial document of a cluster with the given members and a new ID.
+// newCluster builds the initial metadata of a cluster with the given members and a new ID.
 func (b *bootstrapper) newCluster(members []Candidate) (*Document, error) {
 	wire := &pb.ClusterDocument{
 		Name: b.meta.opts.Cluster, ClusterId: make([]byte, clusterIDLen), Nodes: make(map[string]*pb.NodeAttributes),

@@ -28,17 +28,17 @@ type bootstrapper struct {
 	meta   *Manager
 	status atomic.Pointer[string] // see Manager.BootstrapStatus
 
-	isFirstSeed bool // Options.FirstSeed has resolved to this node
+	isFirstSeed bool // DNS has shown that this node is the first --join address
 
-	proposal     *pb.Vote // nil if no proposal has been made
-	doc          *Document
-	abandonedIDs [][]byte
+	proposal     *pb.Vote  // nil if no proposal has been made
+	doc          *Document // the initial cluster metadata in proposal, decoded
+	abandonedIDs [][]byte  // IDs of the proposals that this node has abandoned
 
 	proposalCommitted bool                 // this process committed the proposal
 	grantedNodes      map[ring.NodeID]bool // nodes that voted for the active proposal
-	notifiedNodes     map[ring.NodeID]bool // nodes that acknowledged the decision
+	notifiedNodes     map[ring.NodeID]bool // nodes that know that the proposal was committed
 	declinedNodes     map[ring.NodeID]bool // nodes with a different or no --bootstrap-expect
-	cancelAckedNodes  map[ring.NodeID]bool // nodes that acknowledged all cancellations
+	cancelAckedNodes  map[ring.NodeID]bool // nodes that know of all abandoned proposals
 }
 
 func (b *bootstrapper) load(s Store) error {

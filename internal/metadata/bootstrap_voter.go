@@ -35,8 +35,8 @@ type bootstrapVoter struct {
 type voteResult struct {
 	granted    bool
 	votedFor   ring.NodeID // the competing proposer that holds this node's vote, or zero
-	vote       *pb.Vote
-	docToAdopt *Document
+	vote       *pb.Vote    // the node's vote after the request, or nil if it has none
+	docToAdopt *Document   // the new cluster's metadata, if the proposal was committed
 }
 
 // handle computes the reply to one bootstrap request (vote, decide or cancel). Once a node has
@@ -83,6 +83,8 @@ func (v bootstrapVoter) handle(from ring.NodeID, p *pb.Propose) (voteResult, err
 	return v.onDecide(result, hasOurVote, p, d)
 }
 
+// onVote handles a request to vote for proposal p, which carries the initial cluster metadata d.
+// hasOurVote is true if this node has already voted for p.
 func (v bootstrapVoter) onVote(result voteResult, hasOurVote bool, p *pb.Propose, d *Document) (voteResult, error) {
 	switch {
 	case v.hasClusterID:
@@ -101,6 +103,8 @@ func (v bootstrapVoter) onVote(result voteResult, hasOurVote bool, p *pb.Propose
 	return result, nil
 }
 
+// onDecide handles the announcement that proposal p was committed. This node adopts the proposed
+// cluster metadata d only if it voted for p (hasOurVote).
 func (v bootstrapVoter) onDecide(result voteResult, hasOurVote bool, p *pb.Propose, d *Document) (voteResult, error) {
 	switch {
 	case !hasOurVote:
@@ -113,8 +117,8 @@ func (v bootstrapVoter) onDecide(result voteResult, hasOurVote bool, p *pb.Propo
 	return result, nil
 }
 
-// decodeProposal decodes the proposed document. It checks that the document has the configured
-// cluster name, is at epoch 0 and lists this node as a member.
+// decodeProposal decodes the proposed cluster metadata. It checks that the metadata has the
+// configured cluster name, is at epoch 0 and lists this node as a member.
 func (v bootstrapVoter) decodeProposal(p *pb.Propose) (*Document, error) {
 	d, err := DecodeDocument(p.GetDocument())
 	switch {

@@ -63,8 +63,8 @@ func (b *bootstrapper) recordVote(ctx context.Context, id ring.NodeID, reply *pb
 	}
 }
 
-// candidateName returns a node's display name. It checks gossip first, because the document may not
-// list the node yet.
+// candidateName returns a node's display name. It checks gossip first, because the cluster metadata
+// may not list the node yet.
 func (b *bootstrapper) candidateName(id ring.NodeID) string {
 	for _, c := range b.meta.opts.Peers.Candidates() {
 		if c.ID == id && c.Name != "" {
@@ -99,8 +99,8 @@ func (b *bootstrapper) sendDecision(ctx context.Context) (done bool) {
 	return remaining == 0
 }
 
-// broadcastStep sends one protocol step for the current proposal to each node and waits for all
-// replies.
+// broadcastStep sends the current bootstrap proposal to each node and waits for all replies. step
+// selects whether the message requests a vote or announces the commit.
 func (b *bootstrapper) broadcastStep(
 	ctx context.Context, to []ring.NodeID, step pb.Propose_Step,
 ) ([]*pb.ProposeReply, []error) {

@@ -77,8 +77,8 @@ type Bucket struct {
 	// Schema is opaque data that describes the items, or empty.
 	Schema string
 
-	wire  *pb.Bucket // without the schema
-	entry *pb.BucketEntry
+	wire  *pb.Bucket      // the settings in API form, without the schema
+	entry *pb.BucketEntry // the bucket's record in the cluster metadata
 }
 
 // Proto returns a copy of the bucket in its API form. R and W are returned as the user specified

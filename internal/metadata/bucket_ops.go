@@ -57,7 +57,7 @@ func (c *Catalog) create(ctx context.Context, in *pb.Bucket, restore *pb.Restore
 	if err != nil {
 		return nil, false, err
 	}
-	var minGeneration uint64 // lowest generation of the name that may still be free
+	var minGeneration uint64 // rises when competing requests use up a Bucket.Generation
 	for attempt := range maxConflictRetries {
 		// Load the state once for both the existence check and the choice of Bucket.Generation.
 		// With two loads, a concurrent request could create the bucket in between. This request
@@ -104,7 +104,7 @@ func (c *Catalog) create(ctx context.Context, in *pb.Bucket, restore *pb.Restore
 			continue
 		case result == reserveSuperseded:
 			minGeneration = other.GetGeneration()
-		default: // reserveSplit
+		default: // reserveSplit: no request won a majority, so try the next generation
 			minGeneration = requested.GetGeneration() + 1
 		}
 		if err := backOff(ctx, attempt); err != nil {
@@ -114,8 +114,8 @@ func (c *Catalog) create(ctx context.Context, in *pb.Bucket, restore *pb.Restore
 	return nil, false, fmt.Errorf("failed to create bucket %q: %w", want.GetName(), ErrContended)
 }
 
-// admitBucket validates and normalizes a create request, and enables the features that it needs. A
-// restored bucket keeps its archived indexes unchanged.
+// prepareNewBucket validates and normalizes a create request, and raises the cluster's required
+// feature level if the settings need it. A restored bucket keeps its archived indexes unchanged.
 func (c *Catalog) admitBucket(ctx context.Context, in *pb.Bucket, restored bool) (*pb.Bucket, error) {
 	want, err := normalizeBucket(in, len(c.meta.Snapshot().Epoch.Base.Members()))
 	if err != nil {
@@ -141,9 +141,9 @@ func (c *Catalog) admitBucket(ctx context.Context, in *pb.Bucket, restored bool)
 	return want, err
 }
 
-// backOff waits for a random time after a vote on a bucket name reservation that no request won.
-// Without the delay, conflicting requests can livelock: they split the vote, retry at the same time
-// with the next generation of the name, and split it again.
+// backOff waits for a random time before the retry of a bucket creation or schema change that
+// conflicted with another request. Without the delay, the requests could livelock by retrying at
+// the same time and conflicting again.
 func backOff(ctx context.Context, attempt int) error {
 	if attempt < maxConflictRetries-1 {
 		limit := backoff.Policy{Min: conflictBackoff, Max: conflictBackoff << maxConflictRetries}.Delay(attempt)
@@ -223,11 +223,11 @@ func (c *Catalog) alter(ctx context.Context, req *pb.AlterBucketRequest) (*Bucke
 
 // commitChange commits the bucket entry next, which is a modified copy of the entry existing.
 //
-// A merge keeps the settings of the newer entry as a whole. If this node has missed a change, such
-// as the end of a restore, committing next would therefore undo that change. To detect this,
-// commitChange first commits the unmodified entry. That step acts as a quorum read: it returns
-// errSuperseded if a later entry was acknowledged. Concurrent changes are still resolved by
-// last-write-wins.
+// When nodes merge their metadata, the newer entry's settings replace all of the older entry's. If
+// this node has missed a change, such as the end of a restore, committing next would therefore undo
+// that change. To detect this, commitChange first commits the unmodified entry. That step acts as a
+// quorum read: it returns errSuperseded if a later entry was acknowledged. Concurrent changes are
+// still resolved by last-write-wins.
 func (c *Catalog) commitChange(ctx context.Context, op string, existing, next *pb.BucketEntry) (*Bucket, error) {
 	if _, err := c.commit(ctx, op, existing); err != nil {
 		return nil, err
@@ -285,6 +285,7 @@ func (c *Catalog) beginBucketOp(ctx context.Context, op, bucket string) (release
 	return workers.Acquire(ctx, c.opLock)
 }
 
+// entry returns this node's metadata record for the named bucket, which may be dropped, or nil.
 func (c *Catalog) entry(name string) *pb.BucketEntry { return c.meta.current.Load().entry(name) }
 
 func (p *publishedState) entry(name string) *pb.BucketEntry { return p.doc.wire.GetBuckets()[name] }

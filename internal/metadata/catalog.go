@@ -19,9 +19,10 @@ type Catalog struct {
 	// reservations holds the bucket name reservations that this node has granted, by name (see
 	// reservation.go). It is guarded by meta.stateLock.
 	reservations map[string]*pb.BucketEntry
-	// blockedUntilEpoch is the highest ring epoch passed to BlockBucketChanges. Until this node has
-	// installed that epoch, it grants no bucket name reservations, the first step in creating a
-	// bucket. It is written under meta.stateLock; see fence.go.
+	// blockedUntilEpoch keeps bucket creation from racing with a ring change. It is set when this
+	// node is about to accept a ring epoch in Paxos (see BlockBucketChanges). Until the node has
+	// installed an epoch with that number, it does not vote to create buckets. It is written under
+	// meta.stateLock.
 	blockedUntilEpoch atomic.Uint64
 
 	// peerCalls tracks RPCs to peers. An RPC can continue for up to callTimeout after its bucket

@@ -143,6 +143,8 @@ func (d *Document) awaitsHandoff(id ring.NodeID) bool {
 	return ok && departure.GetCandidate() && !departure.GetGone()
 }
 
+// recordDepartures durably adds records of departed nodes to the cluster metadata. build computes
+// the records, keyed by hex node ID, from the current metadata.
 func (m *Manager) recordDepartures(ctx context.Context, build func(cur *Document) map[string]*pb.Departure) error {
 	_, err := m.update(ctx, func(cur *Document) (*Document, error) {
 		if !cur.Bootstrapped() {

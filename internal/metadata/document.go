@@ -13,11 +13,12 @@ import (
 )
 
 const (
-	// MaxDocumentBytes is the maximum size of an encoded document. It is below memberlist's limit
-	// of 20 MiB.
+	// MaxDocumentBytes is the maximum size of the encoded cluster metadata. It is below
+	// memberlist's limit of 20 MiB.
 	MaxDocumentBytes = 16 << 20
 
-	// maxEpochs limits the number of epochs in a received document. Only the newest is kept.
+	// maxEpochs limits the number of epochs in cluster metadata received from a peer. Only the
+	// newest is kept.
 	maxEpochs = 64
 
 	maxNodes     = 4096
@@ -27,7 +28,7 @@ const (
 
 // Document is a validated, immutable version of the cluster metadata.
 type Document struct {
-	wire  *pb.ClusterDocument // never modified; entries are shared between documents
+	wire  *pb.ClusterDocument // protobuf form; immutable, because Documents share its parts
 	epoch *ring.Epoch         // the decoded epoch of wire; nil before bootstrap
 	// encoded is the deterministic encoding of wire, and fingerprint is its hash. buckets caches
 	// the encoding of each bucket entry, sorted by name.
@@ -51,7 +52,7 @@ func DecodeDocument(b []byte) (*Document, error) {
 	return newDocument(wire)
 }
 
-// decodeWire unmarshals a document and validates only its size.
+// decodeWire unmarshals cluster metadata and validates only its size.
 func decodeWire(b []byte) (*pb.ClusterDocument, error) {
 	if len(b) > MaxDocumentBytes {
 		return nil, malformed("size is %d bytes (maximum %d)", len(b), MaxDocumentBytes)

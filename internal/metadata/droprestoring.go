@@ -25,11 +25,11 @@ var (
 // restore may remain marked as canceled; repeating the call on any node completes the drop. It
 // returns ErrCancelBlocked, an *UnsupportedFeatureError, or any error of Drop.
 //
-// A majority cannot confirm that the restore is still running, because a member opens the bucket to
-// clients before it notifies the others. In a metadata merge, a drop beats any concurrent change,
-// so the drop could delete a bucket that clients already use. DropIfRestoring therefore uses
-// two-phase commit. First, all members store a Canceled flag that stops them from opening the
-// bucket. Then, if no member has a later entry for the bucket, the bucket is dropped.
+// Asking a majority whether the restore is still running is not enough, because a member opens the
+// bucket to clients before it notifies the others. A drop overrides any concurrent change, so it
+// could delete a bucket that clients already use. DropIfRestoring therefore uses two-phase commit.
+// First, all members store a Canceled flag that stops them from opening the bucket. Then the bucket
+// is dropped, unless some member turns out to have changed it.
 func (c *Catalog) DropIfRestoring(ctx context.Context, b *Bucket) error {
 	if b.Name == DefaultBucket {
 		return c.Drop(ctx, b.Name) // fails, because the default bucket cannot be dropped
@@ -58,8 +58,9 @@ func (c *Catalog) DropIfRestoring(ctx context.Context, b *Bucket) error {
 // markCanceled sets the Canceled flag of b's restore in this node's metadata. It returns the marked
 // bucket entry, or nil if the restore has ended.
 //
-// The entry keeps its timestamp, so that in a merge it loses to a later entry that ends the
-// restore. It still beats the unmarked entry, because ties go to the longer encoding (see
+// The entry's modification time is left unchanged. If another member has ended the restore, that
+// member's entry is therefore newer and wins when metadata is merged. Against an unflagged copy
+// with the same time, the flagged entry wins, because ties go to the longer encoding (see
 // compareMessages).
 func (c *Catalog) markCanceled(ctx context.Context, b *Bucket) (*pb.BucketEntry, error) {
 	release, err := c.beginBucketOp(ctx, opDrop, b.Name)

@@ -13,7 +13,8 @@ import (
 )
 
 // encodedBucket caches the encoding of one bucket entry. A cluster can have thousands of buckets
-// but changes one at a time, so each document reuses its predecessor's encodings.
+// but changes one at a time, so each version of the cluster metadata reuses the previous version's
+// encodings.
 type encodedBucket struct {
 	name  string
 	entry *pb.BucketEntry

@@ -12,7 +12,7 @@ import (
 	"github.com/starling-db/starling/ring"
 )
 
-// maxHistoryEntries is the maximum number of epoch changes that a document retains.
+// maxHistoryEntries is the maximum number of epoch changes that the cluster metadata retains.
 const maxHistoryEntries = 64
 
 // EpochChange is an entry in the ring history. It describes the transition to one epoch.
@@ -104,8 +104,8 @@ func mergeEpochs(out, a, b *Document) error {
 // epochSuccessionProblem explains why the epoch newer cannot be a successor of the epoch older. It
 // returns "" if there is no problem. It requires older.Number <= newer.Number.
 //
-// If the epochs are not consecutive, only their Base layouts are checked. The layout version and
-// the partition count must not decrease, and layouts with equal versions must be equal.
+// If the epochs are not consecutive, only their current (Base) layouts are checked. The layout
+// version and the partition count must not decrease, and layouts with equal versions must be equal.
 func epochSuccessionProblem(older, newer *ring.Epoch) string {
 	switch {
 	case newer.Number == older.Number:

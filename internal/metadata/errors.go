@@ -10,11 +10,12 @@ import (
 var (
 	// ErrNotBootstrapped means that this node does not belong to a cluster yet.
 	ErrNotBootstrapped = errors.New("this node is not in a cluster yet")
-	// ErrNotMember means that a received document does not list this node as a member.
+	// ErrNotMember means that cluster metadata received from a peer does not list this node as a
+	// member.
 	ErrNotMember = errors.New("this node is not a member of the cluster")
-	// ErrConflict means that two documents differ in an immutable field.
+	// ErrConflict means that two copies of the cluster metadata differ in an immutable field.
 	ErrConflict = errors.New("conflicting cluster metadata")
-	// ErrMalformed means that a document cannot be decoded or is invalid.
+	// ErrMalformed means that cluster metadata cannot be decoded or is invalid.
 	ErrMalformed = errors.New("malformed cluster metadata")
 	// ErrInvalidBucketSettings means that a request contains invalid bucket settings.
 	ErrInvalidBucketSettings = errors.New("invalid bucket settings")
@@ -35,11 +36,11 @@ var (
 	errSuperseded = errors.New("the bucket was modified by a concurrent request; try again")
 )
 
-// ConflictError reports that two documents differ in an immutable field. Field is "cluster name",
-// "cluster id", "incarnation", "epoch N" or "the ring history".
+// ConflictError reports that two copies of the cluster metadata differ in an immutable field. Field
+// is "cluster name", "cluster id", "incarnation", "epoch N" or "the ring history".
 type ConflictError struct {
 	Field     string
-	Have, Got string
+	Have, Got string // the field's values on this node and on the other node
 }
 
 func (e *ConflictError) Error() string {
@@ -87,7 +88,7 @@ type MajorityError struct {
 	NotAttempted bool
 	Causes       []MemberError
 
-	numReplies int // replies to a reservation request, whether or not they granted it
+	numReplies int // members that answered a request to reserve the bucket's name, yes or no
 }
 
 func (e *MajorityError) Error() string {

@@ -38,7 +38,8 @@ const (
 	FeatureBoundedHistory = FeatureTouch
 
 	// FeatureCheckedRestore means that nodes verify that an archive is complete before restoring
-	// from it, and support the archive features that were introduced together with that check.
+	// from it, and support partial and canceled restores, on-demand full backups, and backups of
+	// users.
 	FeatureCheckedRestore uint32 = 5
 
 	// FeatureBatches means that replicas serve the WriteBatch and ReadDigests peer requests. These
@@ -49,10 +50,11 @@ const (
 	// FeatureTokenRevocation means that nodes support revoking individual access tokens.
 	FeatureTokenRevocation uint32 = 7
 
-	// FeatureDataTypes allows merge buckets and counter buckets.
+	// FeatureDataTypes allows buckets with the conflict policies "merge" and "counter".
 	FeatureDataTypes uint32 = 8
 
-	// FeatureSessionTokens means that nodes coordinate forwarded writes that have a session token.
+	// FeatureSessionTokens means that nodes can coordinate a forwarded write that carries a token
+	// for session guarantees such as read-your-writes (see package sessiontoken).
 	FeatureSessionTokens = FeatureDataTypes
 
 	// FeatureIndexes allows secondary indexes.
@@ -62,7 +64,8 @@ const (
 	// transaction records in an internal bucket.
 	FeatureTransactions = FeatureIndexes
 
-	// FeatureSchemas allows bucket schemas, and index names that consist of dots.
+	// FeatureSchemas allows bucket schemas, and index names that consist only of periods, such as
+	// "...".
 	FeatureSchemas uint32 = 10
 
 	// FeatureLevel is the feature level of this release.
@@ -86,8 +89,8 @@ func (e *UnsupportedFeatureError) Error() string {
 	return fmt.Sprintf("this feature requires a newer Starling version; upgrade the following nodes first: %s", nodes)
 }
 
-// CheckFeature returns an *UnsupportedFeatureError unless all members, and all departed nodes with
-// a pending handoff, support the feature.
+// CheckFeature returns an *UnsupportedFeatureError unless all members, and all departed nodes that
+// have yet to hand off their data, support the feature.
 func (s *Snapshot) CheckFeature(feature uint32) error {
 	var old []string
 	for _, id := range s.DataHolders() {

@@ -64,8 +64,8 @@ func (c *Catalog) checkReservable(epoch uint64) error {
 // epochState returns this node's epoch number. changing is true if the node has accepted a Paxos
 // proposal for a later epoch but has not installed that epoch yet.
 func (c *Catalog) epochState() (epoch uint64, changing bool) {
-	// Load blockedUntilEpoch before the epoch. Bucket changes are unblocked only by installing the
-	// later epoch, so a caller that sees them unblocked again also sees that epoch.
+	// Load blockedUntilEpoch before the current epoch. Only installing the pending epoch ends the
+	// block on bucket changes, so a caller that sees the block end also gets the new epoch number.
 	fenceEpoch, e := c.blockedUntilEpoch.Load(), c.meta.Snapshot().Epoch
 	if e == nil {
 		return 0, false
@@ -201,11 +201,11 @@ func (c *Catalog) tryResolveReservation(
 		undecided, ok := errors.AsType[*MajorityError](err)
 		switch {
 		case ok && ctx.Err() == nil && undecided.numReplies >= undecided.Required:
-			// A majority replied, but the outcome depends on the votes of unreachable members. Some
-			// request may have won with those votes. Even so, no client was told of a success,
-			// because none of the members that replied has a committed entry. It is therefore safe
-			// to treat the vote as split and retry with the next Bucket.Generation, which beats
-			// this generation in every merge.
+			// A majority replied, but the vote on the bucket name depends on unreachable members,
+			// so some request may have won it. That request cannot have been acknowledged to a
+			// client: its bucket would then be stored on a majority, including a member that
+			// replied. It is therefore safe to act as if no request had won, and retry with the
+			// next Bucket.Generation. The higher generation wins when metadata is merged.
 			result = reserveSplit
 		case err != nil:
 			return nil, err

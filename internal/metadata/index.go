@@ -83,11 +83,12 @@ func compileIndexes(b *pb.Bucket) (out []*Index, err error) {
 	return out, nil
 }
 
+// hasIndexState reports whether the bucket has any indexes, live or dropped.
 func hasIndexState(e *pb.BucketEntry) bool {
 	return len(e.GetBucket().GetIndexes()) > 0 || len(e.GetDroppedIndexes()) > 0
 }
 
-// withoutIndexes returns e without the fields that withIndexesOf merges.
+// withoutIndexes returns bucket entry e without its live and dropped indexes. It does not modify e.
 func withoutIndexes(e *pb.BucketEntry) *pb.BucketEntry {
 	if hasIndexState(e) && e.GetBucket() != nil {
 		e = proto.CloneOf(e)

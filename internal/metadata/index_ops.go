@@ -126,7 +126,9 @@ func (c *Catalog) changeIndexes(ctx context.Context, name string, change func(*p
 	return c.syncEntry(ctx, name)
 }
 
-// syncEntry exchanges a bucket's entry with a majority, and returns the merged result.
+// syncEntry sends this node's metadata entry for a bucket to a majority of members and merges their
+// entries into it. It thus acts as both a quorum write and a quorum read, and returns the resulting
+// bucket.
 func (c *Catalog) syncEntry(ctx context.Context, name string) (*Bucket, error) {
 	unknown := fmt.Errorf("bucket %q: %w", name, ErrUnknownBucket)
 	_, err := retryIfSuperseded(func() (*Bucket, error) {
@@ -180,8 +182,8 @@ func indexSignature(ix *pb.Index) string {
 	return string(b)
 }
 
-// admitIndexes checks that the indexes of b are valid and fit in the cluster metadata. If b has any
-// indexes, it also enables FeatureIndexes.
+// checkAndEnableIndexes checks that the indexes of b are valid and fit in the cluster metadata. If
+// b has any indexes, it also enables FeatureIndexes.
 func (c *Catalog) admitIndexes(ctx context.Context, b *pb.Bucket) error {
 	if indexes, err := compileIndexes(b); err != nil || len(indexes) == 0 {
 		return err

@@ -16,9 +16,9 @@ import (
 
 // Names of the records that this package keeps in the Store.
 const (
-	documentRecord           = "cluster/document"
-	reservationsRecord       = "cluster/bucket-claims"
-	orphanBucketsRecord      = "cluster/forgotten-buckets"
+	documentRecord           = "cluster/document"          // the cluster metadata
+	reservationsRecord       = "cluster/bucket-claims"     // bucket names reserved for pending creations
+	orphanBucketsRecord      = "cluster/forgotten-buckets" // purged buckets that still have local data
 	bootstrapVoteRecord      = "founding/vote"
 	bootstrapProposalRecord  = "founding/proposal"
 	abandonedProposalsRecord = "founding/abandoned"
@@ -29,7 +29,7 @@ type Manager struct {
 	opts Options
 	log  *slog.Logger
 
-	// current is the latest durable document and its snapshot.
+	// current is the latest persisted version of the cluster metadata.
 	current      atomic.Pointer[publishedState]
 	bootstrapped chan struct{} // closed once this node belongs to a cluster
 

@@ -57,8 +57,8 @@ func Merge(a, b *Document) (*Document, error) {
 }
 
 // mergeIdentity sets out's cluster ID and incarnation number from whichever input is bootstrapped.
-// If both inputs are bootstrapped, their values must match. The incarnation changes only through
-// Manager.UnsafeRecover.
+// If both inputs are bootstrapped, their values must match. The incarnation changes only when an
+// operator forces recovery from a lost majority (see Manager.UnsafeRecover).
 func mergeIdentity(out, a, b *pb.ClusterDocument) error {
 	switch {
 	case len(a.GetClusterId()) == 0:
@@ -135,13 +135,15 @@ func mergeEntries(a, b map[string]*pb.BucketEntry) map[string]*pb.BucketEntry {
 	return out
 }
 
-// withIndexesAndSchemaOf merges the parts of other that are not last-write-wins into e.
+// withIndexesAndSchemaOf returns bucket entry e with the indexes and schema of other merged in.
+// Unlike the remaining settings, these two are not simply taken from the newer entry.
 func withIndexesAndSchemaOf(e, other *pb.BucketEntry) *pb.BucketEntry {
 	return withSchemaOf(withIndexesOf(e, other), other)
 }
 
-// compareEntries orders the entries for one bucket name; the greater one wins a merge. A later
-// generation wins first, then a drop, and then the later alteration. Indexes and the schema are
+// compareEntries orders two metadata entries for one bucket name; the greater one wins a merge. A
+// recreated bucket (higher Bucket.Generation) beats its predecessor. Within a generation, a dropped
+// entry beats a live one, and otherwise the later modification wins. Indexes and the schema are
 // merged separately.
 func compareEntries(x, y *pb.BucketEntry) int {
 	return cmp.Or(

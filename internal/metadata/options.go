@@ -35,7 +35,8 @@ type Peers interface {
 	// Candidates lists the other live nodes with the configured cluster name, whether or not they
 	// are bootstrapped.
 	Candidates() []Candidate
-	// PushState and Propose send one request to a peer and return its reply. They respect ctx.
+	// PushState sends cluster metadata or a bucket change to a peer, and Propose sends a bootstrap
+	// request. Both return the peer's reply and respect ctx.
 	PushState(ctx context.Context, to ring.NodeID, req *pb.PushState) (*pb.PushStateReply, error)
 	Propose(ctx context.Context, to ring.NodeID, req *pb.Propose) (*pb.ProposeReply, error)
 }
@@ -80,7 +81,8 @@ type Options struct {
 	FirstSeed FirstSeed
 	// Partitions is the partition count of a new cluster. The default is 256.
 	Partitions int
-	// BootstrapInterval is the time between bootstrap steps. The default is 250 ms.
+	// BootstrapInterval is how often a node without a cluster tries to advance the bootstrap. The
+	// default is 250 ms.
 	BootstrapInterval time.Duration
 
 	Store Store

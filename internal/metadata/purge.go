@@ -137,9 +137,9 @@ func (c *Catalog) resolveReservationsUpTo(ctx context.Context, upTo causal.HLC) 
 	return c.resolveReservationEntries(ctx, pending)
 }
 
-// recordOrphanBuckets must be called before the document next is persisted in place of cur. If next
-// omits a bucket that still has data on this node, the bucket is an orphan. The IDs of orphans are
-// persisted separately, so that their data can still be found and deleted.
+// recordOrphanBuckets must be called before the cluster metadata next replaces cur on disk. It
+// persists the IDs of orphans: dropped buckets that next no longer lists but that still have data
+// on this node. Without the IDs, that data could not be found and deleted.
 func (m *Manager) recordOrphanBuckets(cur, next *Document) error {
 	var orphans []uint64
 	for _, b := range cur.buckets {
@@ -243,16 +243,17 @@ func (d *Document) withoutDroppedBuckets(entries map[string]*pb.BucketEntry, upT
 	})
 }
 
-// resolvesReservation reports whether d already shows the outcome of a bucket name reservation.
-// That is the case if d has an entry for the name with the same or a later Bucket.Generation. It is
-// also the case if the reservation is so old that its bucket would count as purged (see isPurged).
+// resolvesReservation reports whether d already shows the outcome of a pending bucket creation,
+// which reservation describes. That is the case if d has an entry for the name with the same or a
+// later Bucket.Generation. It is also the case if the reservation is so old that its bucket would
+// count as dropped and purged (see predatesPurgeThreshold).
 func (d *Document) resolvesReservation(name string, reservation *pb.BucketEntry) bool {
 	return d.wire.GetBuckets()[name].GetGeneration() >= reservation.GetGeneration() || isPurged(d.wire, reservation)
 }
 
-// supersedesReservation reports whether d has a bucket of this name, live or dropped, that the
-// reservation's requester did not know about. Completing such a reservation would replace or
-// resurrect that bucket.
+// supersedesReservation reports whether a pending bucket creation, which reservation describes, is
+// obsolete. It is if d has a bucket of the same name, live or dropped, that the creating node did
+// not know about. Completing the creation would replace or resurrect that bucket.
 func (d *Document) supersedesReservation(name string, reservation *pb.BucketEntry) bool {
 	switch e := d.wire.GetBuckets()[name]; {
 	case e == nil:
@@ -264,9 +265,9 @@ func (d *Document) supersedesReservation(name string, reservation *pb.BucketEntr
 	}
 }
 
-// isPurged reports whether bucket entry e was created at or before d's purge threshold
-// (ForgottenHlc). d has seen every bucket created up to that time. If d does not list such a
-// bucket, the bucket was therefore either dropped and purged, or never committed.
+// predatesPurgeThreshold reports whether bucket entry e was created at or before d's purge
+// threshold (ForgottenHlc). d has seen every bucket created up to that time. If d does not list
+// such a bucket, the bucket was therefore either dropped and purged, or never committed.
 func isPurged(d *pb.ClusterDocument, e *pb.BucketEntry) bool {
 	return e.GetBucket().GetCreatedHlc() <= d.GetForgottenHlc()
 }
@@ -287,9 +288,9 @@ func mergeBuckets(out, a, b *pb.ClusterDocument) {
 		})
 }
 
-// firstTrackedGeneration returns the oldest Bucket.Generation of e's bucket name that nodes still
-// check for leftover data. Earlier generations are dropped buckets of the same name. The result is
-// at most maxTrackedGenerations below e's own generation.
+// firstTrackedGeneration bounds the search for leftover data of dropped buckets that had the same
+// name as e. Each reuse of a name gets a higher Bucket.Generation. The result is the oldest
+// generation to check, and is at most maxTrackedGenerations below e's own.
 func firstTrackedGeneration(e *pb.BucketEntry) uint64 {
 	first := max(e.GetFirstGeneration(), 1)
 	if g := e.GetGeneration(); g > maxTrackedGenerations {

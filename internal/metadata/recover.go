@@ -80,8 +80,9 @@ func (m *Manager) UnsafeRecover(ctx context.Context, survivors []ring.NodeID) ([
 	return m.EncodedDocument(), nil
 }
 
-// newIncarnation returns a copy of cur with a new incarnation number, in which the lost members
-// have no vote, are declared dead and are staged for removal.
+// newIncarnation returns the cluster metadata after a forced recovery. It is a copy of cur in which
+// the lost members no longer vote, are declared dead and are staged for removal. Its new
+// incarnation number makes the survivors reject nodes that did not take part in the recovery.
 func (m *Manager) newIncarnation(cur *Document, lost []ring.NodeID) (*Document, error) {
 	var incarnation [4]byte
 	if _, err := io.ReadFull(m.opts.Rand, incarnation[:]); err != nil {
@@ -145,7 +146,8 @@ func (m *Manager) AdoptRecovery(ctx context.Context, doc []byte) ([]byte, error)
 	return m.EncodedDocument(), nil
 }
 
-// withIncarnation returns d with the given incarnation number, copying it if necessary.
+// withIncarnation returns d with the given incarnation number (which identifies a forced recovery;
+// see UnsafeRecover), copying it if necessary.
 func (d *Document) withIncarnation(incarnation uint64) (*Document, error) {
 	if d.wire.GetIncarnation() == incarnation {
 		return d, nil

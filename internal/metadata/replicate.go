@@ -175,7 +175,7 @@ func (c *Catalog) commit(ctx context.Context, op string, e *pb.BucketEntry) (*Bu
 }
 
 // commitAtEpoch is like commit but takes an explicit epoch, such as the one in which a majority
-// granted the entry's reservation.
+// voted to reserve the new bucket's name.
 func (c *Catalog) commitAtEpoch(ctx context.Context, op string, e *pb.BucketEntry, epoch *ring.Epoch) (*Bucket, error) {
 	if err := c.mergeEntry(ctx, e); err != nil {
 		return nil, err
@@ -185,7 +185,7 @@ func (c *Catalog) commitAtEpoch(ctx context.Context, op string, e *pb.BucketEntr
 		return nil, fmt.Errorf("%s %q: the outcome is unknown: %w", op, e.GetBucket().GetName(), ErrEpochPending)
 	}
 	var newer *pb.BucketEntry
-	merged := e // with the indexes and the schema that the other members have
+	merged := e // accumulates the indexes and schema from the members' replies
 	err := c.broadcast(ctx, t.liveOtherVoters, c.newEntryPusher(e, epoch.Number), func(a pushResult) bool {
 		if a.err == nil && (a.reply.GetRingChanges() || a.reply.GetEpoch() != epoch.Number) {
 			a.err = ErrEpochPending
@@ -244,7 +244,7 @@ func (c *Catalog) handleEntry(ctx context.Context, e *pb.BucketEntry, epoch uint
 	}
 	reply := &pb.PushStateReply{Knows: FeatureLevel}
 	if reply.Epoch, reply.RingChanges = c.epochState(); reply.GetEpoch() != epoch || !c.meta.Snapshot().Bootstrapped() {
-		return reply, nil // the sender falls back to pushing its whole document
+		return reply, nil // the sender then sends its whole cluster metadata instead
 	}
 	if cur := c.meta.current.Load().doc.wire; cur.GetBuckets()[name] == nil && isPurged(cur, e) {
 		return nil, fmt.Errorf("bucket %q was dropped and purged", name)
@@ -252,12 +252,14 @@ func (c *Catalog) handleEntry(ctx context.Context, e *pb.BucketEntry, epoch uint
 	if err := c.mergeEntry(ctx, e); err != nil {
 		return nil, err
 	}
-	reply.Epoch, reply.RingChanges = c.epochState() // must be read after the merge; see fence.go
+	// Read the epoch state again after storing the entry. The sender may count this node only if it
+	// stored the entry before it accepted the next ring epoch; see fence.go.
+	reply.Epoch, reply.RingChanges = c.epochState()
 	reply.Entry = c.entry(name)
 	return reply, nil
 }
 
-// mergeEntry durably merges a bucket entry into this node's document.
+// mergeEntry durably merges a bucket entry into this node's cluster metadata.
 func (c *Catalog) mergeEntry(ctx context.Context, e *pb.BucketEntry) error {
 	_, err := c.meta.update(ctx, func(cur *Document) (*Document, error) {
 		next, err := cur.withEntry(e)
@@ -269,8 +271,8 @@ func (c *Catalog) mergeEntry(ctx context.Context, e *pb.BucketEntry) error {
 	return err
 }
 
-// SyncWith sends this node's document to a peer and merges the peer's reply. It is used when their
-// fingerprints differ. changed reports whether the local document changed.
+// SyncWith sends this node's cluster metadata to a peer and merges the peer's copy from the reply.
+// It is used when the two copies may differ. changed reports whether the local copy changed.
 func (m *Manager) SyncWith(ctx context.Context, peer ring.NodeID) (changed bool, err error) {
 	ctx, cancel := context.WithTimeout(ctx, callTimeout)
 	defer cancel()
@@ -282,8 +284,8 @@ func (m *Manager) SyncWith(ctx context.Context, peer ring.NodeID) (changed bool,
 	return m.MergeRemote(ctx, reply.GetDocument())
 }
 
-// HandlePushState handles a peer's PushState request, which carries a bucket reservation, a single
-// bucket entry or a whole document.
+// HandlePushState handles a peer's PushState request, which carries a request to reserve a new
+// bucket's name, a single bucket entry or the whole cluster metadata.
 func (m *Manager) HandlePushState(ctx context.Context, _ ring.NodeID, req *pb.PushState) (*pb.PushStateReply, error) {
 	if req.GetCreateBucket() != "" {
 		return m.catalog.handleReservation(ctx, req)
@@ -298,7 +300,9 @@ func (m *Manager) HandlePushState(ctx context.Context, _ ring.NodeID, req *pb.Pu
 	if upTo := req.GetSettleHlc(); upTo > 0 {
 		reply.Settled = m.catalog.drainBucketOps(ctx, causal.HLC(upTo))
 	}
-	reply.Epoch, reply.RingChanges = m.catalog.epochState() // must be read after the merge; see fence.go
+	// Read the epoch state only after the merge. The sender may count this node toward a bucket
+	// change only if it stored the change before it accepted the next ring epoch; see fence.go.
+	reply.Epoch, reply.RingChanges = m.catalog.epochState()
 	reply.Document = m.EncodedDocument()
 	return reply, nil
 }

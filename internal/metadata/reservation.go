@@ -69,15 +69,15 @@ const (
 	reserveUndecided  reserveOutcome = iota // the result depends on members that have not replied
 	reserveWon                              // a majority granted the request
 	reserveLost                             // a majority granted a request with other settings
-	reserveSuperseded                       // a member has an entry that takes precedence
-	reserveSplit                            // no request can win a majority in this generation
+	reserveSuperseded                       // a member has a committed bucket or a newer reservation
+	reserveSplit                            // the votes are divided, so no request can win a majority
 )
 
-// reservationVotes collects the replies to one reservation request.
+// reservationVotes collects the replies to one request to reserve a bucket name.
 type reservationVotes struct {
 	requested         *pb.BucketEntry
-	members, required int
-	replies           map[ring.NodeID]*pb.BucketEntry
+	members, required int                             // number of voters, and size of a majority
+	replies           map[ring.NodeID]*pb.BucketEntry // the entry that each member voted for
 }
 
 // outcome evaluates the replies so far. For reserveLost and reserveSuperseded, it also returns the
@@ -184,7 +184,7 @@ func (c *Catalog) handleReservation(ctx context.Context, req *pb.PushState) (*pb
 	if !bytes.Equal(id, cur.wire.GetClusterId()) {
 		return nil, &ConflictError{"cluster id", fmt.Sprintf("%x", cur.wire.GetClusterId()), fmt.Sprintf("%x", id)}
 	}
-	droppedGen := uint64(maxGeneration) // older releases omit the field
+	droppedGen := uint64(maxGeneration) // default for older releases, which do not send GoneGeneration
 	if req.GoneGeneration != nil {
 		droppedGen = req.GetGoneGeneration()
 	}
@@ -209,8 +209,8 @@ func (d *Document) droppedGeneration(name string) uint64 {
 	return e.GetGeneration() - 1
 }
 
-// reservationMessage wraps one entry in a message for the reservation protocol. The message is not
-// a complete document and cannot be merged.
+// reservationMessage wraps one bucket entry for a request to reserve a bucket name, or for the
+// reply. The message is not complete cluster metadata and must not be merged.
 func (d *Document) reservationMessage(e *pb.BucketEntry) *pb.ClusterDocument {
 	return &pb.ClusterDocument{
 		Name: d.wire.GetName(), ClusterId: d.wire.GetClusterId(), Incarnation: d.wire.GetIncarnation(),

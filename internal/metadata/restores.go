@@ -16,7 +16,7 @@ type RestoreRecord struct {
 	// Name and ID identify the bucket.
 	Name string
 	ID   uint64
-	// Restore must not be modified.
+	// Restore holds the restore's parameters and status. It must not be modified.
 	Restore *pb.Restore
 	// CreatedBucket is true if the restore created the bucket, and false if it filled an existing
 	// one.

@@ -25,7 +25,8 @@ import (
 // of two proposers, either the one with the lower ballot starts over, or the other reads its schema.
 // fence.go preserves this across epochs.
 //
-// Snapshots show the accepted schema, so they can show a proposal that is never acknowledged.
+// A Snapshot shows the schema that this node has accepted in Paxos. That may be a proposal that
+// never reaches a majority and is never acknowledged to the client.
 
 // MaxSchemaBytes is the maximum size of a bucket's schema.
 const MaxSchemaBytes = 32 << 10
@@ -83,8 +84,8 @@ func checkSchemaSize(bucket string, schema []byte) error {
 	return nil
 }
 
-// admitSchema checks that the cluster metadata has space to replace the schema old by next, and
-// enables the feature unless next is empty.
+// checkAndEnableSchema checks that the cluster metadata has space to replace the schema old by
+// next, and enables FeatureSchemas unless next is empty.
 func (c *Catalog) admitSchema(ctx context.Context, bucket string, old, next []byte) error {
 	if len(next) == 0 {
 		return nil
@@ -98,8 +99,8 @@ func (c *Catalog) admitSchema(ctx context.Context, bucket string, old, next []by
 	return c.meta.enableFeature(ctx, FeatureSchemas)
 }
 
-// proposeSchema runs one Paxos round on the bucket with the given ID. It returns errSuperseded if
-// it finds a higher ballot. The caller must hold opLock.
+// proposeSchema runs one Paxos round to change the schema of the bucket with the given ID. It
+// returns errSuperseded if it finds a higher ballot. The caller must hold opLock.
 func (c *Catalog) proposeSchema(ctx context.Context, id uint64, req *pb.AlterBucketRequest) (*Bucket, error) {
 	b, ok := c.meta.Snapshot().BucketByID(id)
 	if !ok {
@@ -113,7 +114,9 @@ func (c *Catalog) proposeSchema(ctx context.Context, id uint64, req *pb.AlterBuc
 	if b, err = c.runSchemaPhase(ctx, prepare); err != nil {
 		return nil, err
 	}
-	// Write the schema back even on a mismatch, because only a minority may have it.
+	// If the current schema is not the expected one, still run the accept phase, with the current
+	// schema. So far only a minority may have stored it, and the mismatch error must not be based
+	// on a value that could still be lost.
 	accept, schema := proto.CloneOf(b.entry), []byte(b.Schema)
 	if bytes.Equal(schema, req.GetIfSchema()) {
 		schema = req.GetSchema()
@@ -125,8 +128,9 @@ func (c *Catalog) proposeSchema(ctx context.Context, id uint64, req *pb.AlterBuc
 	return b, err
 }
 
-// runSchemaPhase writes e to a majority and returns the merge of their entries, or errSuperseded if
-// one of them has a higher promise.
+// runSchemaPhase runs the Paxos prepare or accept phase of a schema change. It writes bucket entry
+// e to a majority of members and returns the bucket that results from merging their entries. It
+// returns errSuperseded if a member has promised a higher ballot.
 func (c *Catalog) runSchemaPhase(ctx context.Context, e *pb.BucketEntry) (*Bucket, error) {
 	if err := c.mergeEntry(ctx, e); err != nil {
 		return nil, err
@@ -138,7 +142,8 @@ func (c *Catalog) runSchemaPhase(ctx context.Context, e *pb.BucketEntry) (*Bucke
 	return b, err
 }
 
-// raiseSchemaBallot sets the promise of e to a higher ballot, which no other node can generate.
+// raiseSchemaBallot sets e.SchemaPromised to a new, higher Paxos ballot. The ballot is a timestamp
+// followed by this node's ID, so no other node can generate it.
 func (c *Catalog) raiseSchemaBallot(e *pb.BucketEntry) error {
 	now, err := c.meta.opts.Clock.NowAfter(ballotTime(e.GetSchemaPromised()))
 	if err != nil {
@@ -155,7 +160,8 @@ func ballotTime(ballot []byte) causal.HLC {
 	return causal.HLC(binary.BigEndian.Uint64(timestamp[:]))
 }
 
-// acceptSchema stores a schema in e under its promised ballot.
+// acceptSchema stores schema in bucket entry e, as the Paxos value accepted at ballot
+// e.SchemaPromised.
 func acceptSchema(e *pb.BucketEntry, schema []byte) {
 	e.SchemaAccepted = e.GetSchemaPromised()
 	if !bytes.Equal(e.GetBucket().GetSchema(), schema) {
@@ -163,8 +169,9 @@ func acceptSchema(e *pb.BucketEntry, schema []byte) {
 	}
 }
 
-// restoreSchema gives e, the entry of a restore's destination, the archived schema. It skips the
-// prepare phase, so a race with a schema change is resolved by last-write-wins.
+// restoreSchema sets the schema of e, the bucket being restored into, to the schema from the
+// archive. It skips the Paxos prepare phase, so a race with a schema change is resolved by
+// last-write-wins.
 func (c *Catalog) restoreSchema(ctx context.Context, e *pb.BucketEntry, archived []byte) error {
 	if len(archived) == 0 && !hasSchemaState(e) {
 		return nil
@@ -179,8 +186,9 @@ func (c *Catalog) restoreSchema(ctx context.Context, e *pb.BucketEntry, archived
 	return nil
 }
 
-// discardSchema removes the schema from a dropped entry. It records the removal as a change, so that
-// a restore reads the schema from older metadata; see SettingsChangedAfter.
+// discardSchema removes the schema from a dropped bucket's entry, and sets the schema's change time
+// to the time of the drop. A restore to an earlier time then sees that this entry is too new (see
+// SettingsChangedAfter), and reads the schema from older archived metadata.
 func discardSchema(e *pb.BucketEntry) {
 	if len(e.GetBucket().GetSchema()) > 0 {
 		e.Bucket.SchemaChangedHlc = e.GetDroppedHlc()
@@ -188,11 +196,13 @@ func discardSchema(e *pb.BucketEntry) {
 	e.Bucket.Schema, e.SchemaPromised, e.SchemaAccepted = nil, nil, nil
 }
 
+// hasSchemaState reports whether the bucket has a schema or a Paxos ballot for changing it.
 func hasSchemaState(e *pb.BucketEntry) bool {
 	return len(e.GetBucket().GetSchema()) > 0 || len(e.GetSchemaPromised()) > 0
 }
 
-// withoutSchema returns e without the fields that withSchemaOf merges.
+// withoutSchema returns bucket entry e without its schema and the schema's Paxos ballots. It does
+// not modify e.
 func withoutSchema(e *pb.BucketEntry) *pb.BucketEntry {
 	if hasSchemaState(e) && e.GetBucket() != nil {
 		e = proto.CloneOf(e)

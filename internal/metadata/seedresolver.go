@@ -38,8 +38,8 @@ type SeedResolver struct {
 	GossipAddr      string
 
 	nextLookup    time.Time
-	ambiguous     bool // an answer has included another node
-	confirmations int
+	ambiguous     bool // a DNS answer has named another node
+	confirmations int  // number of DNS answers that named this node
 }
 
 // IsSelfAtStartup reports whether this node is the bootstrap node; see IsBootstrapNode.

@@ -25,7 +25,8 @@ type NodeAttributes struct {
 	Generation uint64
 	// Version is the release version of the node's binary.
 	Version string
-	// FeatureLevel is the highest feature level that the node supports.
+	// FeatureLevel is the highest feature level that the node supports. Releases raise the level
+	// when they add a feature that older nodes cannot handle (see features.go).
 	FeatureLevel uint32
 }
 
@@ -82,9 +83,9 @@ type Snapshot struct {
 	byID                 map[uint64]*Bucket
 	sortedBuckets        []*Bucket
 	droppedBucketIDs     []uint64
-	dropTimes            []causal.HLC // drop times of the buckets that have not been purged
-	voters               []ring.NodeID
-	requiredFeatureLevel uint32
+	dropTimes            []causal.HLC  // drop times of the buckets that have not been purged
+	voters               []ring.NodeID // members that vote on epochs and bucket changes
+	requiredFeatureLevel uint32        // lowest feature level that a node needs to join
 	// minMemberFeatureLevel is the lowest feature level of any member.
 	minMemberFeatureLevel uint32
 }
@@ -218,9 +219,9 @@ func (s *Snapshot) MemberNamed(name string) (ring.NodeID, bool) {
 	return ring.NodeID{}, false
 }
 
-// IsStagedReplacement reports whether a staged topology change allows the node "by" to replace
-// member. A change either specifies the replacement's ID, or accepts any new node that uses the
-// member's name.
+// IsStagedReplacement reports whether a staged topology change allows member to be replaced by the
+// node whose ID is by. A change either specifies the replacement's ID, or accepts any new node that
+// uses the member's name.
 func (s *Snapshot) IsStagedReplacement(member, by ring.NodeID) bool {
 	return slices.ContainsFunc(s.Staged, func(c *pb.RingChange) bool {
 		return c.GetKind() == pb.RingChange_KIND_REPLACE && toNodeID(c.GetNodeId()) == member &&

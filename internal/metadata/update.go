@@ -13,8 +13,8 @@ import (
 	pb "github.com/starling-db/starling/proto/starling/v1"
 )
 
-// MergeRemote merges an encoded document received from a peer or through gossip, and reports
-// whether the local document changed.
+// MergeRemote merges encoded cluster metadata received from a peer or through gossip, and reports
+// whether the local copy changed.
 //
 // A node that has no cluster yet adopts the document only if the node is listed as a member, is
 // staged to join, must hand off data after an aborted join, or has Options.AutoJoin set. Otherwise
@@ -62,12 +62,13 @@ func (m *Manager) SetSelf(ctx context.Context, self NodeAttributes) error {
 	return err
 }
 
-// Self returns this node's attributes with their current generation, for use in gossip.
+// Self returns this node's attributes with their current version number (Generation), for use in
+// gossip.
 func (m *Manager) Self() NodeAttributes { return m.Snapshot().Nodes[m.opts.ID] }
 
-// update passes the current document to the change callback, with stateLock held. It persists and
-// publishes the result, and then notifies subscribers. The callback must not modify the document,
-// but may return it to indicate that nothing changed.
+// update passes the current cluster metadata to the change callback, with stateLock held. It
+// persists and publishes the result, and then notifies subscribers. The callback must not modify
+// the document, but may return it to indicate that nothing changed.
 func (m *Manager) update(ctx context.Context, change func(*Document) (*Document, error)) (changed bool, err error) {
 	release, err := workers.Acquire(ctx, m.stateLock)
 	if err != nil {
@@ -161,8 +162,8 @@ func (d *Document) withEntry(e *pb.BucketEntry) (*Document, error) {
 	})
 }
 
-// publish makes a durable document visible. The caller must hold stateLock, unless m is still being
-// constructed.
+// publish makes d, which must already be persisted, visible through Snapshot. The caller must hold
+// stateLock, unless m is still being constructed.
 func (m *Manager) publish(d *Document) {
 	prev := m.current.Load()
 	var snap *Snapshot

@@ -14,9 +14,9 @@ import (
 )
 
 const (
-	// The interval between checks for droppable ranges doubles from minCleanupInterval to
-	// maxCleanupInterval. A node that has left the ring uses departedCleanupInterval as its
-	// maximum, because its removal waits for the cleanup.
+	// The interval between checks for token ranges that this node no longer owns and may delete
+	// doubles from minCleanupInterval to maxCleanupInterval. A node that has left the ring uses
+	// departedCleanupInterval as its maximum, because its removal waits for the cleanup.
 	minCleanupInterval, maxCleanupInterval, departedCleanupInterval = time.Second, 30 * time.Second, 4 * time.Second
 )
 
@@ -77,7 +77,8 @@ func (mv *Mover) cleanupThrottle(ctx context.Context) func(int) error {
 	}
 }
 
-// isServingStream reports whether a peer requested a page within the last second.
+// isServingStream reports whether a peer requested a page of streamed items from this node within
+// the last second.
 func (mv *Mover) isServingStream() bool {
 	return mv.opts.Clock.WallTime().Sub(time.Unix(0, mv.lastServedNanos.Load())) < time.Second
 }
@@ -106,7 +107,8 @@ func (mv *Mover) DropRange(ctx context.Context, e *ring.Epoch, r Range) (int, er
 	return result.DroppedItems, err
 }
 
-// deleteStreamMarkers deletes the completion markers and checkpoints within a range.
+// deleteStreamMarkers deletes the stored records of finished and unfinished streaming within a
+// range.
 func (mv *Mover) deleteStreamMarkers(ctx context.Context, r Range) error {
 	markers, err := mv.opts.Store.TransferLog().Completed()
 	if err != nil {

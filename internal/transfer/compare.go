@@ -84,9 +84,9 @@ func differingSubranges(rng storage.Transfer, local, remote []merkle.Hash) (subr
 }
 
 // compareHashes fetches the source's Merkle hashes and returns the subranges that differ and must
-// be read. It also passes the source's watermarks to acceptWatermarks. If the local range is empty
-// or the local hashes may be wrong, it returns the whole range without contacting the source, and
-// started is false.
+// be read. It also records the source's watermarks (see acceptWatermarks); started reports whether
+// it did. If the local range is empty or the local hashes may be wrong, it returns the whole range
+// without contacting the source.
 //
 // The caller throttles comparisons in the same way as page requests. All owners compare their
 // ranges when a rebalance starts, and each range that completes causes an fsync. Without

@@ -10,10 +10,10 @@ import (
 // alone. It is safe if, for every bucket in the replication group, the survivors hold all writes
 // that were acknowledged at the bucket's default W.
 //
-// Streaming normally reads from ring.Pull.Need owners. That number is high enough to also preserve
-// unacknowledged writes that a client has read. It can therefore exceed the number of survivors
-// even when they hold every acknowledged write, as with N = R = W = 2. Waiting would not help: an
-// unacknowledged write that only a dead owner held is already lost.
+// Streaming normally reads from enough owners (ring.Pull.Need) to also preserve unacknowledged
+// writes that a client has read. With N = R = W = 2, for example, it reads both owners, although
+// either one holds every acknowledged write. If one of them is dead, waiting for it would not help:
+// an unacknowledged write that only that owner held is already lost.
 func CanStreamWithoutDead(e *ring.Epoch, p, group int, quorums []ring.Quorums, dead func(ring.NodeID) bool) bool {
 	return !slices.ContainsFunc(quorums, func(q ring.Quorums) bool {
 		return q.N == group && e.HoldsWriteQuorum(p, q, dead)

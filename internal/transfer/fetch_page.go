@@ -37,8 +37,8 @@ func toStreamError(err error) error {
 	return err
 }
 
-// FetchPage requests a page from a source. It uses the bulk stream so that it does not delay client
-// requests.
+// FetchPage requests a page of items from node id, a current owner of the range. It uses the peer
+// stream for bulk traffic, so that it does not delay client requests.
 func (mv *Mover) FetchPage(
 	ctx context.Context, id ring.NodeID, epoch uint64, req *pb.PullRange,
 ) (*pb.PullRangeReply, error) {
@@ -54,10 +54,10 @@ func (mv *Mover) FetchPage(
 	return reply.GetPullRange(), err
 }
 
-// HandlePullRange serves a page of items to a new owner. It checks the request's epoch before
-// reading. Once this node has reached that epoch, it rejects writes that were routed with an
-// outdated ring. The stream therefore includes every such write that this node will ever
-// acknowledge.
+// HandlePullRange serves a page of items to a node that is streaming a range. It first checks that
+// this node has reached the request's epoch. From then on, this node rejects writes that were
+// routed with the old ring, which would bypass the new owners. Every such write that it has
+// acknowledged is therefore already stored and will be streamed.
 func (mv *Mover) HandlePullRange(
 	ctx context.Context, from ring.NodeID, epoch uint64, req *pb.PullRange,
 ) (*pb.PullRangeReply, error) {

@@ -14,6 +14,7 @@ type incompleteSet struct {
 	partitions map[groupPartition]bool
 }
 
+// groupPartition identifies one partition of one replication group.
 type groupPartition struct{ group, partition int }
 
 // newIncompleteSet builds the set from the pending tasks. A rebalance can make a current owner
@@ -39,20 +40,20 @@ func (mv *Mover) MayBeIncomplete(e *ring.Epoch, partition, group int) bool {
 	return e.Origin(partition, group) != 0 && slices.Contains(e.Owners(partition, group), mv.opts.Self)
 }
 
-// MissingRangeCounts counts the ranges for which a node lacks the data. A range does not count if the node's
-// replica is complete, even if a rebalance makes the node stream the range again.
+// MissingRangeCounts counts the ranges for which a node lacks the data. A range does not count if
+// the node's replica is complete, even if a rebalance makes the node stream the range again.
 type MissingRangeCounts struct {
-	// Total counts the ranges that the node owns or gains in the current rebalance.
+	// Total counts the missing ranges that the node owns or gains in the current rebalance.
 	Total int
-	// Required counts the missing ranges that keep the node from reporting itself as settled (fully
-	// caught up). For a joining node, these are all the ranges that it gains. For any other node,
-	// only ranges that it already owns count. Otherwise no member might be settled, because all
-	// members can gain ranges at once, as when a node leaves.
+	// Required counts the missing ranges that the node must stream before it reports itself as
+	// fully caught up. For a joining node, these are all the ranges that it gains. For any other
+	// node, only ranges that it already owns count. Counting gained ranges too could leave no
+	// member caught up, because all members can gain ranges at once, as when a node leaves.
 	Required int
 }
 
-// MissingRanges counts the ranges that this node has not finished streaming. It reads the
-// completion markers from the store, and returns zero counts if the store has failed.
+// MissingRanges counts the ranges that this node has not finished streaming. It reads the records
+// of fully streamed ranges from the store, and returns zero counts if the store has failed.
 func (mv *Mover) MissingRanges() MissingRangeCounts {
 	snap := mv.opts.Metadata.Snapshot()
 	if !snap.Bootstrapped() || snap.Epoch.Number == 0 {
@@ -71,8 +72,8 @@ func countMissing(
 	markers := indexMarkers(complete)
 	_, inBase := e.Base.Member(self)
 	for _, task := range Plan(e, self, quorums, complete, func(ring.NodeID) bool { return false }, 0) {
-		// task.State cannot identify complete replicas, because it is ReplicaUnaligned while
-		// partitions are being split.
+		// Call ownerHasData instead of testing task.State for ReplicaComplete. During a partition
+		// split, the state is always ReplicaUnaligned, even if the replica has all its data.
 		p := e.PartitionOf(ring.Token(task.First))
 		if task.SelfIsSource && ownerHasData(e, p, task.Group, task.NumRequiredSources, markers) {
 			continue

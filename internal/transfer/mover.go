@@ -21,11 +21,13 @@ const streamRetryDelay = 5 * time.Second
 
 // Peers sends requests to other nodes and reports epoch mismatches.
 type Peers interface {
+	// CallBulk sends a request on the peer stream for background traffic and waits for the reply.
 	CallBulk(ctx context.Context, id ring.NodeID, req *pb.PeerRequest) (*pb.PeerReply, error)
-	// ConvertStaleEpochError converts a peer's stale-epoch error, and returns other errors
-	// unchanged.
+	// ConvertStaleEpochError handles an error from peer id. If the peer rejected the request
+	// because its ring epoch was outdated, it converts the error to its local form. Other errors
+	// are returned unchanged.
 	ConvertStaleEpochError(id ring.NodeID, err error) error
-	// RejectStaleEpoch returns the error for a request that was planned at an outdated epoch.
+	// RejectStaleEpoch returns the error for a request that was routed with an outdated ring epoch.
 	RejectStaleEpoch(reqEpoch uint64, current *ring.Epoch) error
 }
 
@@ -45,7 +47,7 @@ type MoverOptions struct {
 		// ClearRange durably deletes the watermarks of a range.
 		ClearRange(ctx context.Context, r Range) error
 	}
-	Budget         *budget.Budget
+	Budget         *budget.Budget // rate limits for background work
 	RequestTimeout time.Duration
 	// Rand provides jitter. It must be safe for concurrent use.
 	Rand   *rand.Rand
@@ -63,7 +65,7 @@ type Mover struct {
 	// plannedEpoch is the last epoch for which streaming tasks were computed, and streamingEpoch is
 	// the epoch of the current or most recent stream.
 	plannedEpoch, streamingEpoch atomic.Uint64
-	incomplete                   atomic.Pointer[incompleteSet]
+	incomplete                   atomic.Pointer[incompleteSet] // owned partitions that still lack data
 	// lastServedNanos is the Unix time at which this node last received a valid page request.
 	lastServedNanos atomic.Int64
 }
@@ -129,8 +131,8 @@ func (mv *Mover) Progress() *pb.MoveProgress {
 	return mv.ProgressForEpochs(mv.plannedEpoch.Load(), mv.streamingEpoch.Load())
 }
 
-// ProgressForEpochs is Progress with explicit values for the last planned epoch and the last
-// streamed epoch.
+// ProgressForEpochs implements Progress. planned is the last epoch for which this node has computed
+// the ranges to stream, and streaming is the last epoch in which it started to stream any.
 func (mv *Mover) ProgressForEpochs(planned, streaming uint64) *pb.MoveProgress {
 	snap := mv.opts.Metadata.Snapshot()
 	if !snap.Bootstrapped() {
@@ -143,7 +145,7 @@ func (mv *Mover) ProgressForEpochs(planned, streaming uint64) *pb.MoveProgress {
 		Leftovers: uint32(len(LeftoverRanges(snap.Epoch, mv.opts.Self, snap.DistinctQuorums(), mv.HasData))),
 	}
 	switch epoch := snap.Epoch.Number; {
-	case epoch > 0 && planned != epoch: // the epoch is new or the node just started
+	case epoch > 0 && planned != epoch: // StreamRanges has not computed this epoch's tasks yet
 		tasks, err := mv.pendingTasks(snap.Epoch, snap.DistinctQuorums(), snap.LostNodes(), 0)
 		if out.Ranges = uint32(len(tasks)); err != nil {
 			out.Error = err.Error()

@@ -43,7 +43,7 @@ type WatermarkUpdate struct {
 	LowWatermark causal.HLC
 }
 
-// Fetcher is the transport to the sources of a range.
+// Fetcher requests items from sources: the current owners from which a range is streamed.
 type Fetcher interface {
 	// FetchPage requests one page from a source, for a task planned at the given epoch. It returns
 	// promptly once ctx is done.
@@ -71,11 +71,14 @@ type Catalog interface {
 
 // Watermarks updates the watermarks of the replicas that are being streamed.
 type Watermarks interface {
-	// HandleSourceGCThreshold is called when a source's tombstone GC threshold exceeds both the
-	// local GC threshold and the local low watermark. It must durably record the threshold before
-	// returning. A replica in state ReplicaIncoming only raises its threshold. A replica in state
-	// ReplicaComplete must have lost data, because tombstones are purged only after every owner has
-	// seen them. That replica must be rebuilt.
+	// HandleSourceGCThreshold is called when the node being streamed from may have purged
+	// tombstones that this replica has not seen: its tombstone GC threshold exceeds both the local
+	// threshold and the local low watermark. The method must durably record the threshold before
+	// returning.
+	//
+	// That is normal for a new replica (ReplicaIncoming). A replica that should have all data
+	// (ReplicaComplete) must have lost some, because tombstones are purged only after every owner
+	// has seen them. That replica must be rebuilt.
 	HandleSourceGCThreshold(ctx context.Context, task Task, gcThreshold causal.HLC) error
 	// AdvanceStreamedWatermarks durably raises the low watermarks of new replicas that have
 	// finished streaming.

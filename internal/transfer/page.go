@@ -130,6 +130,7 @@ func scanBounds(m storage.Transfer, bucket uint64, cursor []byte) (start, end []
 	return start, end, end == nil || bytes.Compare(start, end) < 0
 }
 
+// itemKey prefixes a key returned by Store.Range with its bucket ID, to form the key used in pages.
 func itemKey(bucket uint64, rangeKey []byte) []byte {
 	return append(binary.BigEndian.AppendUint64(make([]byte, 0, 8+len(rangeKey)), bucket), rangeKey...)
 }

@@ -18,17 +18,18 @@ const (
 	// ReplicaComplete means that this node is an owner that has all of the range's data, so its
 	// watermarks remain valid.
 	ReplicaComplete
-	// ReplicaUnaligned means that the rebalance changes the partition count. Watermarks are kept
-	// per existing partition, and the range does not match one, so no watermarks apply to it.
+	// ReplicaUnaligned means that the rebalance splits partitions, so the range is only part of an
+	// existing partition. Watermarks are kept for whole partitions, so streaming the range leaves
+	// them unchanged.
 	ReplicaUnaligned
 )
 
 // Task is one range that this node must stream.
 type Task struct {
 	storage.Transfer
-	// NumRequiredSources is the number of distinct sources to read in full, counting this node if
-	// SelfIsSource is set. If fewer sources remain because operators have declared replicas lost,
-	// reading all remaining ones is enough.
+	// NumRequiredSources is the number of current owners (sources) to read in full, counting this
+	// node if SelfIsSource is set. If fewer sources remain because operators have declared replicas
+	// lost, reading all remaining ones is enough.
 	NumRequiredSources int
 	// Sources lists the other nodes that can be read, in order of preference.
 	Sources []ring.NodeID
@@ -39,7 +40,8 @@ type Task struct {
 	// OptionalSources lists the Sources that were declared dead and are not needed. They are read
 	// only while they are up. See MarkOptionalSources.
 	OptionalSources []ring.NodeID
-	// SelfIsSource is true if the local replica counts as a source.
+	// SelfIsSource is true if this node already owns the range, so that its own replica counts
+	// toward NumRequiredSources.
 	SelfIsSource bool
 	State        ReplicaState
 	// OwnersChangedEpoch is the epoch at which the range's owners last changed. Checkpoints from
@@ -187,9 +189,10 @@ type markerIndex map[markerKey][]storage.CompletedTransfer
 
 type markerKey struct {
 	group  int
-	origin uint64
+	origin uint64 // epoch that introduced the range's owner set
 }
 
+// indexMarkers indexes the records of fully streamed ranges for markerIndex.covers.
 func indexMarkers(complete []storage.CompletedTransfer) markerIndex {
 	out := make(markerIndex)
 	for _, c := range complete {
@@ -202,10 +205,10 @@ func indexMarkers(complete []storage.CompletedTransfer) markerIndex {
 	return out
 }
 
-// covers reports whether the completion markers show that all of rng was streamed from enough
-// sources. need is the required number of sources. Partitions may have been split or merged since
-// the markers were written, so one marker can span several ranges, and one range can span several
-// markers.
+// covers reports whether the records of finished streaming (markers) show that all of rng was
+// streamed from enough sources. need is the required number of sources. Partitions may have been
+// split or merged since the markers were written, so one marker can span several ranges, and one
+// range can span several markers.
 func (m markerIndex) covers(rng storage.Transfer, need int) bool {
 	next := rng.First
 	for _, c := range m[markerKey{rng.Group, rng.OriginEpoch}] {

@@ -34,7 +34,7 @@ type Progress struct {
 type progressStats struct {
 	mu       sync.Mutex
 	progress Progress
-	sources  map[ring.NodeID]bool
+	sources  map[ring.NodeID]bool // nodes currently being read
 	// ranges holds the progress of each planned range.
 	ranges map[storage.Transfer]*rangeProgress
 }
@@ -59,6 +59,7 @@ func (t *progressStats) begin(tasks []Task, now time.Time) {
 	}
 }
 
+// setSourceActive records whether this node is currently streaming from node id.
 func (t *progressStats) setActive(id ring.NodeID, active bool) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -82,7 +83,8 @@ func (t *progressStats) recordPage(task Task, page *pb.PullRangeReply, size int6
 	}
 }
 
-// recordSourceDone records that a source was read in full, including any skipped subranges.
+// recordSourceDone records that the task's range was read to its end from one source node. Parts
+// that were skipped because their Merkle hashes matched count as read.
 func (t *progressStats) recordSourceDone(task Task) {
 	t.mu.Lock()
 	defer t.mu.Unlock()

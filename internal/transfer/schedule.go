@@ -7,28 +7,29 @@ import (
 	"github.com/starling-db/starling/ring"
 )
 
-// job is a Task and its progress. Only the goroutine that runs Stream accesses it.
+// job tracks the streaming of one range. Only the goroutine that runs Stream accesses it.
 type job struct {
 	Task
 	// sourcesRead is the set of sources that were read in full.
 	sourcesRead map[ring.NodeID]bool
-	running     bool
-	done        bool
+	running     bool // a source is being read, or the range is about to be marked complete
+	done        bool // the range is durably marked complete
 	// retryAt is the earliest time for the next attempt, and numFailures counts consecutive local
 	// failures.
 	retryAt     time.Time
 	numFailures int
 	// sourceRetryTimes maps sources that cannot serve this range to the time of their next attempt.
 	sourceRetryTimes map[ring.NodeID]time.Time
-	// extraSources is the number of sources needed beyond NumRequiredSources. See
-	// requireAnotherSource.
+	// extraSources is the number of sources to read beyond NumRequiredSources. It grows if the
+	// sources read so far had outdated low watermarks; see requireAnotherSource.
 	extraSources int
-	// numOptionalDown is the number of optional sources that were down and not yet read when
-	// updateNumOptionalDown last ran.
+	// numOptionalDown counts the unread sources that the job does not wait for, because they were
+	// declared dead and are down (see Task.OptionalSources). updateNumOptionalDown refreshes it.
 	numOptionalDown int
 }
 
-// updateNumOptionalDown recounts the optional sources that are down and have not been read.
+// updateNumOptionalDown recounts the Task.OptionalSources (nodes declared dead) that are down and
+// have not been read.
 func (j *job) updateNumOptionalDown(isUp func(ring.NodeID) bool) {
 	j.numOptionalDown = 0
 	for _, id := range j.OptionalSources {

@@ -38,8 +38,8 @@ type PageServer struct {
 func (s PageServer) ReadPage(ctx context.Context, r storage.Transfer, req *pb.PullRange) (*pb.PullRangeReply, error) {
 	first, last := storage.LeafOf(r.First), storage.LeafOf(r.Last)
 	buckets := s.Catalog.GroupBuckets(r.Group)
-	// Checking for unknown buckets on the first page suffices: from then on, this node rejects
-	// writes that were routed with an earlier ring epoch.
+	// Check for items of unknown buckets only on the first page. By then this node rejects writes
+	// that were routed with the old ring, and all later writes are also sent to the new owners.
 	if req.After == nil {
 		if err := s.checkUnknownBuckets(ctx, r); err != nil {
 			return nil, err

@@ -17,7 +17,7 @@ import (
 // of a request.
 const pageOverheadBytes = 4 << 10
 
-// sourceReader reads one range from one source.
+// sourceReader reads one token range from one of its current owners, the source.
 type sourceReader struct {
 	streamer   *Streamer
 	epoch      uint64 // epoch at which the task was planned
@@ -33,7 +33,8 @@ type sourceReader struct {
 	// buffered holds fetched items that are not merged yet, and bufferedBytes is their wire size.
 	buffered      []storage.MergeRequest
 	bufferedBytes int64
-	// lastCommit is the most recent merge, which may not be durable yet.
+	// lastCommit is the most recent write of fetched items to the local store, which may not be
+	// durable yet.
 	lastCommit storage.Commit
 	// bytesSinceCheckpoint counts the bytes fetched since the last checkpoint.
 	bytesSinceCheckpoint int64
@@ -88,7 +89,8 @@ func (s *Streamer) readSource(ctx context.Context, r *streamRun, task Task, sour
 
 // readSubrange reads the current subrange to its end. It writes checkpoints only if the subrange is
 // the whole range. A smaller subrange needs no checkpoint: once it has been read, its Merkle hash
-// matches the source's, so a restarted transfer skips it. See acceptWatermarks for started.
+// matches the source's, so a restarted transfer skips it. started is true if the checkpoint already
+// holds the low watermark from the source's first reply.
 func (sr *sourceReader) readSubrange(ctx context.Context, started bool) error {
 	for more, cost := true, int64(0); more; {
 		if err := sr.throttle(ctx, budget.PageRequestCost, int(cost)); err != nil {
@@ -112,6 +114,8 @@ func (sr *sourceReader) readSubrange(ctx context.Context, started bool) error {
 	return nil
 }
 
+// throttle waits until the rate limits allow the next request to the source. steps is the fixed
+// cost of that type of request, and cost is the size of the previous page in bytes.
 func (sr *sourceReader) throttle(ctx context.Context, steps, cost int) error {
 	if err := sr.streamer.opts.Budget.Stream.WaitForRequest(ctx, steps, cost); err != nil {
 		return fmt.Errorf("%w: %w", errLocalFailure, err)
@@ -119,8 +123,9 @@ func (sr *sourceReader) throttle(ctx context.Context, steps, cost int) error {
 	return nil
 }
 
-// readPage fetches one page and advances the cursor. Without client traffic it buffers several
-// pages per merge; otherwise it merges each page immediately.
+// readPage fetches one page and advances the cursor. If there is no client traffic, it buffers
+// several pages and merges them into the local store together. Otherwise it merges each page
+// immediately.
 func (sr *sourceReader) readPage(ctx context.Context, started bool) (size int64, more bool, err error) {
 	opts := sr.streamer.opts
 	localKeys, hashes, err := sr.localItems(ctx)
@@ -159,7 +164,8 @@ func (sr *sourceReader) readPage(ctx context.Context, started bool) (size int64,
 		if err := sr.flush(ctx, idle); err != nil {
 			return 0, false, fmt.Errorf("%w: %w", errLocalFailure, err)
 		}
-		// The GC threshold may have been reset since the first buffered page arrived.
+		// If the local tombstone GC threshold was reset while pages were buffered, the merge may
+		// have let in deleted versions, so the transfer must restart.
 		if opts.Store.WatermarksFor(sr.task.Group, sr.task.First).GCThreshold < sr.checkpoint.GCThreshold {
 			return 0, false, errGCThresholdReset
 		}
@@ -207,7 +213,7 @@ func (sr *sourceReader) localItems(ctx context.Context) (keys map[string]bool, h
 			LimitBytes: 4 * MaxPageBytes,
 		})
 		if errors.As(err, new(*storage.CorruptRecordError)) {
-			continue // the source sends the full states, which repair the item
+			continue // omit the hashes, so that the source sends full states, which repair the item
 		}
 		if err != nil {
 			return nil, nil, err

@@ -25,8 +25,8 @@ type Streamer struct {
 // New returns a Streamer that is idle until Stream is called.
 func New(opts Options) *Streamer { return &Streamer{opts: opts, checkpointBytes: 4 << 20} }
 
-// jobResult is the result of reading one source of a job, or of finalizing a batch of jobs (see
-// finalizeReadyJobs).
+// jobResult is the result of a goroutine that Stream started. A goroutine that read a range from
+// one node sets job and source. A goroutine that durably marked ranges as complete sets finalized.
 type jobResult struct {
 	job       *job
 	source    ring.NodeID
@@ -77,7 +77,7 @@ type streamRun struct {
 	// marking its range complete) takes several fsyncs, so a single goroutine finalizes them in
 	// batches while further jobs accumulate.
 	jobsToFinalize []*job
-	finalizing     bool
+	finalizing     bool                      // a goroutine is finalizing a batch
 	lastWarnings   map[ring.NodeID]time.Time // when a failure of each source was last logged as a warning
 }
 
@@ -190,7 +190,8 @@ func (r *streamRun) startRead(ctx context.Context, j *job, source ring.NodeID) {
 	}()
 }
 
-// handleResult processes the result of a reader or finalizer goroutine.
+// handleResult processes the result of a goroutine that read a range from a source node or marked
+// ranges as complete.
 func (r *streamRun) handleResult(ctx context.Context, result jobResult) error {
 	j, opts := result.job, r.streamer.opts
 	if result.finalized != nil {
@@ -238,7 +239,8 @@ func (r *streamRun) handleResult(ctx context.Context, result jobResult) error {
 	return nil
 }
 
-// recheckJobs finalizes idle jobs whose backoff has expired and that have read enough sources.
+// recheckJobs marks ranges as complete if their jobs are idle, are no longer backing off and have
+// read from enough source nodes.
 func (r *streamRun) recheckJobs(ctx context.Context) error {
 	for _, j := range r.jobs {
 		if j.done || j.running || j.retryAt.After(r.streamer.opts.Clock.WallTime()) {
@@ -253,7 +255,7 @@ func (r *streamRun) recheckJobs(ctx context.Context) error {
 	return r.finalizeReadyJobs(ctx)
 }
 
-// enqueueIfReady queues a job for finalization if it has read enough sources.
+// enqueueIfReady queues j's range to be marked complete if it was read from enough source nodes.
 func (r *streamRun) enqueueIfReady(j *job) error {
 	j.updateNumOptionalDown(r.streamer.opts.Members.FullyHealthy)
 	self, err := r.isLocalReplicaUsable(j.Task)
@@ -265,7 +267,7 @@ func (r *streamRun) enqueueIfReady(j *job) error {
 	return nil
 }
 
-// maxFinalizeBatch is the maximum number of jobs finalized together.
+// maxFinalizeBatch is the maximum number of streamed ranges that are marked complete together.
 const maxFinalizeBatch = 256
 
 // finalizeReadyJobs finalizes a batch of jobs that have read enough sources: it advances their low
@@ -337,15 +339,16 @@ func (r *streamRun) checkFinalizeOrReschedule(
 		if j.hasUnreadSource() || j.numAvailableSources() >= j.NumRequiredSources {
 			return 0, false, r.requireAnotherSource(ctx, j)
 		}
-		// All sources whose low watermark had reached the GC threshold are lost, along with any
-		// data that only they held. No remaining source can reach the threshold, so stop waiting
-		// for one.
+		// Normally the range must be read from a source whose low watermark has reached the local
+		// tombstone GC threshold. All such sources are permanently lost, along with any data that
+		// only they held. Waiting cannot help, so complete the range at the threshold.
 		lowWatermark = localWatermarks.GCThreshold
 	}
 	return lowWatermark, true, nil
 }
 
-// onFinalized records the result of finalizing a batch and starts the next batch.
+// onFinalized records the result of durably marking a batch of ranges as complete, and starts the
+// next batch.
 func (r *streamRun) onFinalized(ctx context.Context, jobs []*job, err error) error {
 	r.finalizing = false
 	for _, j := range jobs {

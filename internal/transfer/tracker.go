@@ -18,7 +18,7 @@ type Tracker struct {
 
 	mu              sync.Mutex
 	nodeEpochs      map[ring.NodeID]uint64
-	completedRanges map[ring.NodeID]map[storage.Transfer]bool
+	completedRanges map[ring.NodeID]map[storage.Transfer]bool // ranges that each node has finished streaming
 }
 
 // NewTracker returns an empty Tracker for epoch e.

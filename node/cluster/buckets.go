@@ -15,8 +15,9 @@ import (
 	"github.com/starling-db/starling/ring"
 )
 
-// minBucketRefreshInterval is the minimum time between the starts of two refreshes. It bounds the
-// cost of requests for nonexistent buckets.
+// minBucketRefreshInterval is the minimum time between the starts of two fetches of cluster
+// metadata from peers, which a lookup of an unknown bucket triggers. It bounds the cost of requests
+// for nonexistent buckets.
 const minBucketRefreshInterval = 50 * time.Millisecond
 
 // PeerQueryTimeout bounds a best-effort query of the other members.
@@ -35,7 +36,7 @@ type BucketResolver struct {
 	peers            MetadataPuller
 	refreshSem       chan struct{} // held during a refresh and the pause before it
 	lastRefreshStart time.Duration // monotonic start time of the last refresh; guarded by refreshSem
-	lastRefreshOK    bool          // that refresh reached a majority; guarded by refreshSem
+	lastRefreshOK    bool          // the last refresh reached a majority; guarded by refreshSem
 	// lastRefreshCanceled is true if the last refresh failed after its caller's context ended. Other
 	// callers must not share that failure. It is guarded by refreshSem.
 	lastRefreshCanceled bool
@@ -74,7 +75,8 @@ func (c *BucketResolver) Bucket(ctx context.Context, name string) (*metadata.Buc
 		Message: "bucket " + rpcerr.QuoteTruncated(name) + " does not exist; create it first (starling bucket create)"}
 }
 
-// HasBucket reports whether Bucket would succeed without contacting peers.
+// HasBucket reports whether the bucket is known locally and is not being restored, so that Bucket
+// would return without contacting peers.
 func (c *BucketResolver) HasBucket(name string) bool {
 	if name == "" {
 		name = metadata.DefaultBucket

@@ -15,8 +15,8 @@ func (v *View) Alive(id ring.NodeID) bool {
 	return id == v.self || v.detector.State(id) == membership.Alive
 }
 
-// FullyHealthy reports whether a peer is fully healthy, that is, whether Health returns
-// coordinator.Up.
+// FullyHealthy reports whether a peer is alive, is not suspected of having failed, and has not
+// reported that it is not ready.
 func (v *View) FullyHealthy(id ring.NodeID) bool { return v.Health(id) == coordinator.Up }
 
 // Latency returns the smoothed response time of a peer.
@@ -63,8 +63,8 @@ func (v *View) LivePeers() iter.Seq[ring.NodeID] {
 }
 
 // Health maps the failure detector's state to the coordinator's. A peer that reports itself not
-// ready, for example because of clock skew, counts as down. During notReadyGracePeriod it counts
-// only as slow, because it may become ready before gossip says so.
+// ready, for example because of clock skew, counts as down. For the first notReadyGracePeriod it
+// counts only as slow, because gossip lags and the peer may already be ready.
 func (v *View) Health(id ring.NodeID) coordinator.Health {
 	if since, unready := v.peerReadiness.notReadySince(id); unready {
 		if v.monotonicNow()-since < notReadyGracePeriod {

@@ -12,7 +12,7 @@ import (
 // through gossip, which can be delayed and reordered.
 type peerReadiness struct {
 	reports  sync.Map      // ring.NodeID -> *readyReport
-	verifyCh chan struct{} // signaled when a report needs verification; capacity 1
+	verifyCh chan struct{} // wakes VerifyReadinessLoop to ping a peer; capacity 1
 }
 
 // readyReport is the last known readiness of a peer. It is immutable.

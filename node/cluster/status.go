@@ -20,7 +20,7 @@ type ServingStatusOptions struct {
 	Skew       *clockguard.SkewTracker
 	// Stopping is canceled when shutdown begins.
 	Stopping context.Context
-	AutoJoin bool
+	AutoJoin bool // gossiped, to ask the cluster to add this node automatically
 }
 
 // ServingStatus tracks whether the local node serves requests. A node first serves peers and then

@@ -15,7 +15,7 @@ const storageFailureRetention = time.Hour
 // itself after a restart.
 type storageFailures struct {
 	mu sync.Mutex
-	at map[ring.NodeID]time.Duration // readings of Options.MonotonicNow
+	at map[ring.NodeID]time.Duration // time of each node's failure, from Options.MonotonicNow
 }
 
 // RecordStorageFailure records that node id, which may be this node, stopped after a storage

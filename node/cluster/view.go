@@ -23,7 +23,7 @@ type Options struct {
 	State    *metadata.Manager
 	Gossip   *membership.Table
 	Detector *membership.Detector
-	Hedge    config.Hedge
+	Hedge    config.Hedge // when a slow read is also sent to another replica
 	// MonotonicNow returns the time since a fixed origin, read from a monotonic clock.
 	MonotonicNow func() time.Duration
 }
@@ -43,7 +43,7 @@ type View struct {
 	// connectedJoiners is the set of joining nodes that have answered a ping from ProbeJoinersLoop,
 	// so that a connection for requests has been opened to them.
 	connectedJoiners sync.Map      // ring.NodeID -> nil
-	probeJoinersCh   chan struct{} // capacity 1
+	probeJoinersCh   chan struct{} // wakes ProbeJoinersLoop; capacity 1
 }
 
 // NewView returns a view that reads from the sources in o.
@@ -66,8 +66,8 @@ func (v *View) MonotonicNow() time.Duration { return v.monotonicNow() }
 // Snapshot returns the current cluster metadata.
 func (v *View) Snapshot() *metadata.Snapshot { return v.state.Snapshot() }
 
-// Epoch returns the current ring epoch, or nil if the node has not joined a cluster. Admitted
-// requests always see a non-nil epoch.
+// Epoch returns the current ring epoch, or nil if the node has not joined a cluster. It is never
+// nil for a request that has passed admission control.
 func (v *View) Epoch() *ring.Epoch { return v.state.Epoch() }
 
 // Node returns the gossip state of a peer and whether the peer is known.

@@ -19,9 +19,10 @@ const (
 	// RingCheckInterval is the interval between periodic topology checks, such as whether a
 	// rebalance can be committed.
 	RingCheckInterval = time.Second
-	// ticksPerRank staggers ring maintenance: a member tries to commit a rebalance or add joining
-	// nodes once every 1+rank*ticksPerRank ticks of RingCheckInterval. rank is its zero-based index
-	// among the live members.
+	// ticksPerRank keeps members from all proposing the same ring change at once. A member's rank
+	// is its zero-based index among the live members. It tries to commit a rebalance or add joining
+	// nodes every 1+rank*ticksPerRank ticks of RingCheckInterval: the first member on every tick,
+	// the second on every 11th, and so on.
 	ticksPerRank = 10
 	// reproposeAfterTicks handles a Paxos proposer that fails midway. If this node has accepted an
 	// epoch that is still undecided after this many ticks of RingCheckInterval, the node proposes

@@ -28,6 +28,7 @@ import (
 
 // Archive reports whether a node's changes have reached the backup archive.
 type Archive interface {
+	// Drained reports whether all of this node's changes have been uploaded.
 	Drained() bool
 }
 
@@ -39,10 +40,11 @@ type Options struct {
 	Metadata *metadata.Manager
 	View     *cluster.View
 	Peers    *peers.Peers
-	Decider  *consensus.Decider
-	Mover    *transfer.Mover
+	Decider  *consensus.Decider // commits ring epochs through Paxos
+	Mover    *transfer.Mover    // streams and deletes token ranges
 	Archive  Archive
-	// DisableAutomation disables automatic commits, joins and retirement.
+	// DisableAutomation stops this node from committing finished rebalances, adding auto-joining
+	// nodes, and shutting down after it has left the ring.
 	DisableAutomation bool
 	RequestTimeout    time.Duration
 	// Stopping is canceled when the node starts to shut down.
@@ -53,7 +55,7 @@ type Options struct {
 // Manager drives a node through topology changes and reports their progress.
 type Manager struct {
 	opts Options
-	wake chan struct{} // capacity 1; the epoch or the buckets may have changed
+	wake chan struct{} // signaled when the cluster metadata changes; capacity 1
 }
 
 // New returns a Manager that is idle until Run is called.
@@ -76,7 +78,7 @@ func (m *Manager) Run(ctx context.Context) error {
 
 // runEpoch runs streaming, cleanup and ring maintenance for snap until the metadata changes in a
 // way that affects them (see awaitChange). It returns an error only if the node must stop because
-// it has left the cluster or was marked as lost (see retire).
+// it has left the cluster or was marked as lost (see retireIfRemoved).
 func (m *Manager) runEpoch(ctx context.Context, snap *metadata.Snapshot) (stopErr error) {
 	ctx, cancel := context.WithCancel(ctx)
 	e, quorums, lost := snap.Epoch, snap.DistinctQuorums(), snap.LostNodes()
@@ -103,7 +105,8 @@ func (m *Manager) runEpoch(ctx context.Context, snap *metadata.Snapshot) (stopEr
 }
 
 // awaitChange blocks until ctx is done or the metadata differs from snap in a way that affects
-// runEpoch: the epoch, the bucket quorums, or the nodes that are marked as gone, lost or dead.
+// runEpoch: the epoch, the bucket quorums, the nodes that are declared dead or whose data is
+// declared lost, or this node's own Departure.HandedOffOrDead flag.
 func (m *Manager) awaitChange(ctx context.Context, snap *metadata.Snapshot) {
 	e, quorums, lost := snap.Epoch, snap.DistinctQuorums(), snap.LostNodes()
 	for {

@@ -28,7 +28,7 @@ var errMarkedLost = errors.New(
 // node whose join was aborted, which hands off the data that it received meanwhile. A node that is
 // marked as lost while it is still in the ring stops immediately.
 func (m *Manager) retireIfRemoved(ctx context.Context, e *ring.Epoch, quorums []ring.Quorums) error {
-	announced := false // whether this process has announced the departure
+	announced := false // whether a peer has been told that this node's handoff is complete
 	for lastLogged := ""; workers.Sleep(ctx, RingCheckInterval); {
 		snap := m.opts.Metadata.Snapshot()
 		_, departed := snap.Departed[m.opts.Self]

@@ -56,7 +56,7 @@ const (
 type Fetcher struct {
 	opts     Options
 	selector peerSelector  // accessed only by Run
-	wake     chan struct{} // capacity 1
+	wake     chan struct{} // ShortenBackoff wakes Run through this channel; capacity 1
 }
 
 // New returns a Fetcher, which is idle until Run is called.

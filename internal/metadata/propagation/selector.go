@@ -8,11 +8,11 @@ const maxFingerprints = 4096
 // that advertise them. The selector need not look for peers that are behind: such a peer sees this
 // node's fingerprint and fetches the metadata itself.
 type peerSelector struct {
-	mergedFingerprints map[uint64]bool // fingerprints of documents that have been merged
+	mergedFingerprints map[uint64]bool // hashes of the metadata versions already merged
 	failedPeers        map[Peer]bool   // peers whose fetch failed since clearFailures
 }
 
-// choose returns a peer whose document has not been merged yet. It picks randomly among the
+// choose returns a peer whose metadata has not been merged yet. It picks randomly among the
 // eligible peers with the highest epoch. local is this node's fingerprint, and pick returns a
 // number in [0, n).
 func (s *peerSelector) choose(local uint64, peers []Peer, pick func(n int) int) (chosen Peer, ok bool) {
@@ -34,7 +34,8 @@ func (s *peerSelector) choose(local uint64, peers []Peer, pick func(n int) int) 
 	return best[pick(len(best))], true
 }
 
-// markMerged records that the local document includes the document with the given fingerprint.
+// markMerged records that the local metadata already includes the version with the given
+// fingerprint.
 func (s *peerSelector) markMerged(fingerprint uint64) {
 	if s.mergedFingerprints == nil || len(s.mergedFingerprints) >= maxFingerprints &&
 		!s.mergedFingerprints[fingerprint] {

@@ -39,7 +39,8 @@ type RollbackGuard struct {
 	abstention abstention
 }
 
-// OpenRollbackGuard returns a RollbackGuard that resumes any abstention recorded in the store.
+// OpenRollbackGuard returns a RollbackGuard. If the store shows that the node had stopped voting
+// before it restarted, the node continues to abstain.
 func OpenRollbackGuard(o RollbackGuardOptions) (*RollbackGuard, error) {
 	g := &RollbackGuard{opts: o}
 	return g, g.abstention.load(o.Store)
@@ -89,8 +90,8 @@ type abstention struct {
 }
 
 const (
-	abstainMetaKey      = "cluster/abstain"
-	abstainUntilUnknown = math.MaxUint64
+	abstainMetaKey      = "cluster/abstain" // store record that holds abstention.untilEpoch
+	abstainUntilUnknown = math.MaxUint64    // the epoch at which voting resumes is not known yet
 )
 
 // metaStore is the part of the node's storage that abstention uses.
@@ -120,6 +121,8 @@ func (a *abstention) begin(s metaStore) error {
 	return s.SetMeta(abstainMetaKey, binary.BigEndian.AppendUint64(nil, abstainUntilUnknown))
 }
 
+// hasEverBegun reports whether the node has ever begun to abstain, even if it has since resumed
+// voting.
 func (a *abstention) started() bool {
 	a.mu.Lock()
 	defer a.mu.Unlock()

@@ -33,7 +33,8 @@ func (d *Decider) advanceAcceptor(ctx context.Context) (*ring.Epoch, error) {
 	if err != nil {
 		return nil, err
 	}
-	// The cluster metadata holds the decided value, so the acceptor does not need a copy.
+	// Paxos has decided the current epoch. Pass nil as the decided value: the cluster metadata
+	// holds the epoch, so the acceptor does not need a copy.
 	if d.acceptor != nil {
 		d.acceptor.RecordDecision(instance, nil)
 		return cur, nil
@@ -173,8 +174,8 @@ func ballotProto(b paxos.Ballot) (counter uint64, node []byte) {
 }
 
 // UndecidedEpoch returns the epoch that this node has accepted but does not know to be decided, or
-// nil. Its proposer may have failed. Proposing the epoch again completes the instance, either with
-// this epoch or with a competing one.
+// nil. Its proposer may have failed. Proposing the epoch again makes Paxos reach a decision, either
+// for this epoch or for a competing one.
 func (d *Decider) UndecidedEpoch(ctx context.Context) *ring.Epoch {
 	release, err := workers.Acquire(ctx, d.acceptorLock)
 	if err != nil {

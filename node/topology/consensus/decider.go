@@ -22,11 +22,11 @@ type Decider struct {
 	// is a channel rather than a mutex so that waiting can be canceled through a context.
 	acceptorLock chan struct{}
 	acceptor     *paxos.Acceptor // guarded by acceptorLock; nil until loaded from the store
-	// incarnation is the cluster incarnation for which acceptor was created. An unsafe recovery (an
-	// operator's override after a majority of voters is lost) starts a new incarnation and changes
-	// the voters of the open Paxos instance, so the acceptor must then be recreated.
+	// incarnation is the value of metadata.Snapshot.Incarnation when acceptor was created. It
+	// changes when an operator forces recovery after a majority of voters is lost. Such a recovery
+	// changes who votes on the next epoch, so the acceptor must then be recreated.
 	incarnation uint64 // guarded by acceptorLock
-	stopErr     error  // guarded by acceptorLock; set after a failed write
+	stopErr     error  // guarded by acceptorLock; set when a failed disk write stops voting
 
 	proposeLock chan struct{} // serializes local proposals, which would preempt each other
 

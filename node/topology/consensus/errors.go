@@ -23,7 +23,8 @@ var (
 	ErrInvalidRequest = errors.New("invalid message in a ring epoch proposal")
 	// ErrAbstains means that this node does not vote because its disk may have been rolled back.
 	ErrAbstains = errors.New("this node cannot vote on ring epochs because it may have lost its Paxos state; it will resume voting after the other members have committed new epochs")
-	// ErrAcceptorStopped means that a write failed, so this node's durable promises are unknown.
+	// ErrAcceptorStopped means that this node failed to save its Paxos state. It no longer votes,
+	// because it cannot know which promises are on disk.
 	ErrAcceptorStopped = errors.New("this node has stopped voting on ring epochs")
 	// ErrClosed means that the node is shutting down.
 	ErrClosed = errors.New("the node is stopping")
@@ -36,7 +37,7 @@ var (
 
 // ProposalLostError reports the epoch that was chosen instead of the proposed one.
 type ProposalLostError struct {
-	Number uint64
+	Number uint64 // the contested epoch number
 	Winner *ring.Epoch
 }
 
@@ -55,7 +56,7 @@ func (e *ProposalLostError) Unwrap() error { return ErrProposalLost }
 
 // NoMajorityError reports that a proposal was not sent because too few acceptors are alive.
 type NoMajorityError struct {
-	Number uint64
+	Number uint64 // the proposed epoch number
 	// Required is the size of a majority of Members, and Live is the number of live members.
 	Required, Live, Members int
 }

@@ -71,8 +71,9 @@ func (d *Decider) handleForwardReply(ctx context.Context, prop *proposal, m *pb.
 			Members: int(m.GetMembers()),
 		}
 	case pb.ProposeEpochReply_OUTCOME_INVALID:
-		// Avoid repeating the prefix: the remote node's message already starts with it, unless that
-		// node runs an older release.
+		// The remote node's message already starts with "invalid ring epoch transition from epoch
+		// N: ", unless that node runs an older release. Strip that text so that it does not appear
+		// twice.
 		from := fmt.Sprintf(" from epoch %d: ", prop.epoch.Number-1)
 		return fmt.Errorf("%w%s%s",
 			ring.ErrInvalidTransition, from, strings.TrimPrefix(m.GetMessage(), ring.ErrInvalidTransition.Error()+from))

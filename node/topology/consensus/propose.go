@@ -100,8 +100,8 @@ func (d *Decider) catchUp(ctx context.Context, cur *ring.Epoch) {
 // proposal is an epoch that this node is trying to get chosen.
 type proposal struct {
 	epoch    *ring.Epoch
-	value    []byte // encoding of epoch
-	instance paxos.Instance
+	value    []byte         // encoding of epoch
+	instance paxos.Instance // the Paxos instance that decides this epoch number
 }
 
 // checkDecided reports whether the local metadata shows the proposal's epoch number as decided. If
@@ -218,9 +218,10 @@ type acceptorResult struct {
 	err   error
 }
 
-// runBallot runs one ballot and returns its final step. The step is paxos.Chosen on success. Any
-// other step means that the ballot failed or the instance was decided elsewhere, and err then holds
-// the last acceptor error, if any. All RPCs have ended when runBallot returns.
+// runBallot runs the Paxos prepare and accept phases for one ballot, and returns the proposer's
+// final output. step.Action is paxos.Chosen on success. Otherwise the ballot failed or another
+// proposer decided the epoch, and err holds the last acceptor error, if any. All RPCs have ended
+// when runBallot returns.
 func (d *Decider) runBallot(ctx context.Context, prop *proposal, p *paxos.Proposer) (step paxos.Step, err error) {
 	ctx, cancel := context.WithTimeout(ctx, attemptTimeout+time.Duration(len(prop.value)/(4<<20))*time.Second)
 	results := make(chan acceptorResult)
@@ -298,7 +299,9 @@ func (d *Decider) callAcceptor(
 			}
 			retry = true
 		case m.GetKind() == pb.DecideReply_KIND_PROMISED && len(m.GetClaims()) > 0:
-			d.resolveReservations(ctx, to, m.GetClaims()) // do it now: the accept phase blocks bucket creation
+			// Finish the acceptor's pending bucket creations (Claims) now, because the accept phase
+			// blocks bucket creation.
+			d.resolveReservations(ctx, to, m.GetClaims())
 		case len(m.GetDocument()) > 0:
 			_, err = d.opts.Metadata.MergeRemote(ctx, m.GetDocument())
 		}
@@ -370,7 +373,7 @@ func (d *Decider) parseReply(prop *proposal, step paxos.Step, m *pb.DecideReply)
 		r.Kind = paxos.Accepted
 	case pb.DecideReply_KIND_REFUSED:
 		r.Kind, r.Ballot = paxos.Rejected, b
-	default: // reported as decided, but the attached metadata lacks the epoch
+	default: // the acceptor reported the epoch as decided, but the metadata it sent lacks the epoch
 		return malformed("does not contain the committed epoch")
 	}
 	if m.GetKind() != pb.DecideReply_KIND_REFUSED && b != step.Ballot {

@@ -80,8 +80,8 @@ type View struct {
 	Departed map[ring.NodeID]bool
 	// HandoffPending is the set of non-members that have yet to hand off their data.
 	HandoffPending map[ring.NodeID]bool
-	// LivenessResponders lists the names of the other members that reported which nodes they see.
-	// It is nil if no member was queried.
+	// LivenessResponders lists the names of the other members that reported which nodes they can
+	// reach. It is nil if no member was queried.
 	LivenessResponders []string
 	// Staged lists the changes that are currently staged.
 	Staged []*pb.RingChange

@@ -22,6 +22,7 @@ func (v *View) ValidateSkip(name string, force bool) (ring.NodeID, error) {
 	return n.ID, nil
 }
 
+// findSkippable returns the named node if the cluster may stop waiting for it; see ValidateSkip.
 func (v *View) findSkippable(name string) (Node, error) {
 	for _, n := range v.Nodes {
 		if n.matches(nil, name) && v.HandoffPending[n.ID] {
@@ -43,8 +44,8 @@ func (v *View) findSkippable(name string) (Node, error) {
 	return n, nil
 }
 
-// FindSurvivor returns the ID of the named member, which an operator has listed as a survivor in an
-// unsafe recovery. All errors have type *Error.
+// FindSurvivor returns the ID of the named member, which an operator has listed as still running
+// when forcing recovery from a lost majority. All errors have type *Error.
 func (v *View) FindSurvivor(name string) (ring.NodeID, error) {
 	n, err := v.findNode(nil, name, true)
 	return n.ID, err
