@@ -122,7 +122,7 @@ type KeysChange struct {
 	UsedFrom, RefusedFrom time.Time
 }
 
-// ChangeKeys rotates the cluster's shared secret, which protects gossip, tokens and causal
+// ChangeKeys rotates the cluster's shared secret, which protects gossip, bearer tokens and causal
 // contexts. No restart is needed. Tokens and contexts issued with the old key remain valid for one
 // more hour.
 //

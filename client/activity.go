@@ -23,7 +23,8 @@ type ActivityScope struct {
 // Activity is the recent load, resource usage and events of one or more nodes. Nodes hold this data
 // in memory, so a restart clears it.
 type Activity struct {
-	// Intervals holds up to 90 consecutive intervals, oldest first, combined over Nodes.
+	// Intervals holds up to 90 consecutive intervals, oldest first. Each interval aggregates the
+	// data of all responding nodes.
 	Intervals []ActivityInterval
 	// Step is the length of each interval. The last interval may be shorter.
 	Step time.Duration

@@ -123,9 +123,10 @@ type RestoreRequest struct {
 type Restoration struct {
 	// At is the point in time to which the bucket is restored.
 	At time.Time
-	// Exact is zero if the archive can reproduce the state at At exactly. Otherwise it is the next
-	// time for which an exact restore is possible. In an inexact restore, an item may get an older
-	// value if it changed more than once shortly before Exact.
+	// Exact is zero if the restore is exact, meaning that every item gets the value it had at time
+	// At. Otherwise, Exact is the next time after At for which an exact restore is possible. In an
+	// inexact restore, an item that changed several times shortly before Exact may get an older
+	// value than it had at time At.
 	Exact time.Time
 	// Cluster is the name of the cluster that wrote the archive.
 	Cluster string
@@ -230,7 +231,8 @@ func (c *Client) RestoreBucket(ctx context.Context, r RestoreRequest, opts ...Ca
 	if !r.At.IsZero() {
 		request.AtMs = max(r.At.UnixMilli(), 1) // 0 would select the latest second
 	}
-	// Do not retry: the duration depends on the archive's size, and another node would start over.
+	// Mark the call as non-idempotent so that a slow attempt is not retried. Reading a large
+	// archive takes long, and another node would have to start over.
 	op := adminCall("restore bucket", kindNonIdempotent, opts)
 	op.dryRun = !r.Apply
 	reply, err := invokeCluster(ctx, c, op, pb.ClusterClient.RestoreBucket, request)

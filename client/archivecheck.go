@@ -41,7 +41,8 @@ type FullBackupProgress struct {
 	// Requested is the time of the request.
 	Requested time.Time
 	// Written is the number of partitions that have been backed up, and Partitions is their total
-	// number. A partition counts once for each replication factor in use.
+	// number. If buckets use different replication factors, each ring partition is counted once per
+	// factor.
 	Written, Partitions int
 	// Done is true once all partitions have been backed up and the backup is ready to restore from.
 	Done bool

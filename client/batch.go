@@ -153,8 +153,9 @@ func putBatch(ctx context.Context, c *Client, name, bucket string, items []PutIt
 }
 
 // runWriteBatch sends a batch of puts or deletes with runBatch, and stores the results in outcomes.
-// ids holds the request IDs. Both slices are indexed by batchItem.index. If an item's error calls
-// for a fresh request ID (see needsNewID), the item is resent with a new ID.
+// ids holds the request IDs. Both slices are indexed by batchItem.index. If a node rejects an
+// item's request ID as too old and it is safe to use another ID (see canRetryWithNewID), the item
+// is resent with a new ID.
 func runWriteBatch[R writeReply](
 	ctx context.Context, c *Client, op call, work []batchItem, ids []RequestID, outcomes []PutOutcome,
 	send func(context.Context, *endpoint, []batchItem, ...grpc.CallOption) ([]batchReply[R], error),
@@ -248,6 +249,8 @@ type batchReply[R any] struct {
 	err      *status.Status
 }
 
+// toBatchReplies converts the per-item results of a batch RPC. ok and failure extract a result's
+// response and error.
 func toBatchReplies[T, R any](results []T, ok func(T) R, failure func(T) *status.Status) []batchReply[R] {
 	replies := make([]batchReply[R], len(results))
 	for i, r := range results {
@@ -361,9 +364,10 @@ type batchGroup[R any] struct {
 // handleReplies calls onItemDone for each item that succeeded or failed permanently. The other
 // items stay pending, and are retried together.
 //
-// It returns the failure that determines how to retry, or nil if no item is pending. If the items
-// failed differently, it prefers a failure classified as retryOnceOnOtherNode, because that retry
-// is immediate and happens only once.
+// All pending items share one retry, so handleReplies returns a single failure, which determines
+// how to retry. It returns nil if no item is pending. If the items failed for different reasons, it
+// prefers a failure classified as retryOnceOnOtherNode, because that retry is immediate and happens
+// only once.
 func (g *batchGroup[R]) handleReplies(replies []batchReply[R]) *failedAttempt {
 	var zero R
 	var failed *failedAttempt

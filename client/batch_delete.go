@@ -12,8 +12,9 @@ import (
 	pb "github.com/starling-db/starling/proto/starling/v1"
 )
 
-// deleteChunkKeys is the number of keys in each chunk of a BatchDelete. Each chunk gets the call's
-// full timeout. Chunks are small, so that a timeout chosen for a single delete is enough.
+// keysPerDeleteChunk is the size of the chunks into which BatchDelete splits its keys. The call's
+// timeout applies to each chunk separately. Chunks are small, so that a timeout chosen for a single
+// delete is also enough for a chunk.
 const deleteChunkKeys = 256
 
 // BatchDelete deletes any number of items independently and returns their outcomes in the same

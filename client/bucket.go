@@ -59,11 +59,13 @@ type Bucket struct {
 	// RestoreMissing names the parts of the backup archive that were missing or damaged when the
 	// bucket was last restored. It is set only in responses, once that restore has ended.
 	//
-	// Even an intact archive can cause an entry. If the archive held only a later state of an item,
-	// a transaction that wrote the item may have been restored only in part.
+	// The list can also warn that a transaction may have been restored only in part. This can
+	// happen with an undamaged archive, if the archive held only a later state of an item that the
+	// transaction wrote.
 	RestoreMissing []string
-	// Internal is true for the bucket of transaction records, which [Client.Ring] lists and
-	// [Client.ListBuckets] omits. It is set only in responses.
+	// Internal is true for the system bucket in which the cluster stores transaction records.
+	// [Client.Ring] lists that bucket, and [Client.ListBuckets] omits it. Internal is set only in
+	// responses.
 	Internal bool
 	// Schema is up to 32 KiB of opaque data that describes the items. The cluster stores it, but
 	// does not check writes against it. [Client.Ring] omits it.
@@ -88,10 +90,11 @@ type BucketChange struct {
 	RPO, RTO time.Duration
 	// NoRPO and NoRTO remove the recovery objectives. They take precedence over RPO and RTO.
 	NoRPO, NoRTO bool
-	// Schema replaces the bucket's schema if that equals IfSchema, which is empty for a bucket
-	// without one. If the bucket has neither schema, the change fails with [ErrPrecondition]. A retry
-	// also fails in this way if its first attempt took effect and another change followed. Schema
-	// cannot be combined with other settings.
+	// Schema and IfSchema request a compare-and-set of [Bucket.Schema]. Schema is the new schema.
+	// IfSchema is the expected current schema, or empty to expect none. The change fails with
+	// [ErrPrecondition] if the current schema equals neither IfSchema nor Schema. A retry can
+	// therefore fail although its first attempt took effect, if the schema was changed again in
+	// between. A schema change cannot be combined with other settings.
 	Schema, IfSchema string `json:",omitempty"`
 }
 
@@ -139,7 +142,8 @@ func (b Bucket) hasIndexes(indexes []Index) bool {
 	return true
 }
 
-// ignoredFieldError reports that a response shows that an older node ignored a part of the request.
+// ignoredFieldError returns the ErrUnsupported error for a request that succeeded on an older node
+// which ignored some of its fields. feature describes those fields.
 func ignoredFieldError(op, feature string) error {
 	return &Error{
 		Op: op, Code: codes.Unimplemented, Tries: 1, sentinels: []error{ErrUnsupported},

@@ -37,9 +37,10 @@ type Event struct {
 	// expired versions appear as tombstones. No event is sent when a value expires later; use
 	// [Version.Expires] to track expiration.
 	Versions []Version
-	// Touched is the timestamp of the latest [Client.Touch] of these versions, or zero. Except in
-	// linearizable buckets, a touch changes only the TTL and leaves each version's [Dot] unchanged.
-	// If two events have the same [Event.Last], use Touched to order them: the higher one is newer.
+	// Touched is when [Client.Touch] last changed the TTL of these versions, or zero if it never
+	// did. Except in linearizable buckets, Touch creates no new version, so the events before and
+	// after it have the same [Event.Last]. Of two such events, the one with the higher Touched is
+	// newer.
 	Touched causal.HLC
 }
 
@@ -106,7 +107,7 @@ type changeStream struct {
 	bucket          string
 	options         WatchOptions
 	callOpts        *callOptions
-	rawCallOpts     []CallOption
+	rawCallOpts     []CallOption // the caller's options, passed on to the initial Scan
 	backoff         retryBackoff
 	stream          grpc.ServerStreamingClient[pb.WatchResponse]
 	addr            string             // the node that last served the stream; empty at first
@@ -247,7 +248,9 @@ func (s *changeStream) open(ctx context.Context, timeout time.Duration) (*pb.Wat
 		s.close()
 		var streamCtx context.Context
 		streamCtx, s.cancel = context.WithCancel(valuesContext{ctx, tryCtx})
-		defer context.AfterFunc(tryCtx, s.cancel)() // applies only until the first reply arrives
+		// If the attempt times out before the first reply arrives, close the stream. After that
+		// reply, the stream outlives the attempt.
+		defer context.AfterFunc(tryCtx, s.cancel)()
 		s.tokenGeneration = s.client.opts.credential.currentGeneration()
 		stream, err := e.kv.Watch(streamCtx, request)
 		if err != nil {

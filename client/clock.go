@@ -18,9 +18,9 @@ const maxSampleRoundTrip = time.Second
 type serverClock struct {
 	now func() time.Time
 	// lastWriteMillis is the latest timestamp assigned to a write from this client, in Unix
-	// milliseconds. The next write never gets an earlier timestamp, even if its coordinator's clock
-	// is behind. As a result, if a point-in-time restore includes a write, it also includes this
-	// client's earlier writes.
+	// milliseconds. New request IDs embed at least this time, so the next write never gets an
+	// earlier timestamp, even if its coordinator's clock is behind. As a result, if a point-in-time
+	// restore includes a write, it also includes this client's earlier writes.
 	lastWriteMillis atomic.Int64
 
 	mu           sync.Mutex

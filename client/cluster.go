@@ -155,9 +155,9 @@ type NodeTroubles struct {
 	// ForeignGossip is the number of gossip messages received from other clusters. RejectedNodes is
 	// the number of gossip messages about nodes that were refused admission.
 	ForeignGossip, RejectedNodes uint64
-	// StuckLocks and StuckRecords count the leftovers of unfinished transactions: overdue item
-	// locks and overdue transaction records. They include only the locks and records that the
-	// node's last recovery pass failed to resolve.
+	// StuckLocks and StuckRecords count the item locks and the transaction records that unfinished
+	// transactions left behind. The node periodically tries to clean these up, and the counts
+	// include only the ones that its last attempt failed to resolve.
 	StuckLocks, StuckRecords uint64
 	// IndexBuilds is the number of secondary indexes that the node has not finished building.
 	IndexBuilds uint32
@@ -392,9 +392,9 @@ type Comparison struct {
 	Fetched, Pushed, Refused uint64
 	// Bytes is the total size of the items transferred.
 	Bytes uint64
-	// Unlike is the number of items that differ. It is set only with [CompareScope.Look].
+	// Unlike is the number of items that differ. It is set only in a dry run ([CompareScope.Look]).
 	Unlike uint64
-	// Keys lists the first 100 of the items that differ, as counted by Unlike.
+	// Keys identifies the first 100 items that differ. It is set only in a dry run.
 	Keys []ComparedKey
 }
 
@@ -414,7 +414,8 @@ type ComparedKey struct {
 func (c *Client) Compare(
 	ctx context.Context, node, with NodeID, scope CompareScope, opts ...CallOption,
 ) (*Comparison, error) {
-	// Do not retry: the duration depends on the amount of data, and another node would start over.
+	// Mark the call as non-idempotent so that a slow attempt is not retried. Comparing a lot of
+	// data takes long, and another node would have to start over.
 	op := adminCall("compare", kindNonIdempotent, opts)
 	op.dryRun = scope.Look
 	reply, err := invokeCluster(ctx, c, op, pb.ClusterClient.Compare, &pb.CompareRequest{

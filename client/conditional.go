@@ -75,9 +75,9 @@ func WithFence(token uint64) CallOption { return func(o *callOptions) { o.fencin
 
 // Added is the result of [Client.Add].
 type Added struct {
-	// Number is the item's value after the addition. The value is unknown in one case: the client
-	// or coordinator retried the write ([Written.Repeated]), and the item was overwritten or
-	// expired in between. Both Number and [Written.Dot] are then zero.
+	// Number is the item's value after the addition. That value is unknown in one case: the
+	// addition was applied, the item was then overwritten or expired, and the client or coordinator
+	// retried the addition ([Written.Repeated]). Both Number and [Written.Dot] are then zero.
 	Number int64
 	// Written describes the write that stored the sum.
 	*Written
@@ -118,7 +118,7 @@ func (o *callOptions) effectiveCondition() (*pb.Condition, *Error) {
 }
 
 // conditionalWrite sends a conditional write for one item in a linearizable bucket. The caller sets
-// the action in request.
+// request.Action (put, delete or add) and the TTL, and conditionalWrite fills in the rest.
 func (c *Client) conditionalWrite(
 	ctx context.Context, name, bucket string, key Key, o *callOptions, request *pb.ChangeRequest,
 ) (*pb.ChangeResponse, *Written, error) {
@@ -134,7 +134,9 @@ func (c *Client) conditionalWrite(
 	request.RequestId, request.Options, request.Again = id[:], o.writeProto(c.opts.datacenter), op.callerSuppliedID
 	reply, err := invoke(ctx, c, op, func(ctx context.Context, e *endpoint,
 		opts ...grpc.CallOption) (*pb.ChangeResponse, error) {
-		defer func() { request.Again = true }() // this attempt may have taken effect
+		// Mark any further attempt as a retry, because this attempt may take effect even if it
+		// fails.
+		defer func() { request.Again = true }()
 		return sendSessionOrUnary(ctx, e, fieldConditionalWrite, request, (*pb.SessionReply).GetChange,
 			e.kv.Change, opts)
 	})
@@ -154,7 +156,7 @@ func (c *Client) conditionalWrite(
 	}, nil
 }
 
-// unknownCallMessage appears in the error with which older nodes reject an unknown call.
+// unknownRPCErrorText appears in the error with which older nodes reject an unknown call.
 const unknownCallMessage = "does not know this kind of call"
 
 // translateUnsupported makes err match ErrUnsupported if it came from an older node that does not

@@ -30,16 +30,17 @@ type Counter struct {
 // Counter returns a handle to a counter. It sends no request.
 func (c *Client) Counter(bucket string, key Key) Counter { return Counter{c, bucket, key} }
 
-// Add adds delta, which may be negative. Concurrent calls for one counter on one Client share a
-// request. After [ErrOutcomeUnknown], the increment counts at most once; after any other error, it
-// does not count.
+// Add adds delta, which may be negative. Concurrent calls for one counter on one Client are
+// combined into one request. After [ErrOutcomeUnknown], the increment counts at most once; after
+// any other error, it does not count.
 //
 // A call is safe to repeat only if it used [WithRequestID]. Any process can then repeat it with the
 // same ID for one minute. Without that option, [Error.RequestID] is zero, and Add rejects a zero
 // ID.
 //
-// A call with WithRequestID, [WithExplain] or [InSession] never shares a request. A counter
-// sustains about 20 such calls per second, and rejects more with [ErrTooManySiblings].
+// A call with WithRequestID, [WithExplain] or [InSession] is always sent as its own request,
+// instead of being combined with concurrent calls. A counter sustains about 20 such calls per
+// second, and rejects more with [ErrTooManySiblings].
 //
 // Supported options: [W], [Consistency], [Sloppy], [Strict], [WithDurability], [Timeout],
 // [WithRequestID], [InSession] and [WithExplain].

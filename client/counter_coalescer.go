@@ -18,8 +18,8 @@ const maxIncrementQueues = 1 << 16
 // incrementCoalescer keeps one request in flight per counter, and combines the increments that
 // arrive meanwhile into the next request.
 type incrementCoalescer struct {
-	// enabled is false for a Client created by Through or Gateway. Its calls may come from
-	// different users, so they must not share a request.
+	// enabled is false for a Client that runs inside a node (see [Through] and [Gateway]). Such a
+	// Client serves many users, whose increments must not be combined into one request.
 	enabled bool
 
 	mu      sync.Mutex // guards the fields below, and the batches and sending field of each queue
@@ -39,17 +39,18 @@ type incrementKey struct {
 // incrementQueue holds the unsent increments for one incrementKey. Each caller blocks while its
 // increment is queued, so the number of callers bounds the queue.
 type incrementQueue struct {
-	batches []*incrementBatch // more than one only if their sum could overflow
-	sending bool              // a goroutine is running drain, and owns writer
+	batches []*incrementBatch // usually one; another is started if the sum would overflow
+	sending bool              // true while a goroutine sends the batches; only it may use writer
 	writer  counterWriter
 }
 
 // incrementBatch is a group of increments that share a request.
 type incrementBatch struct {
-	// Positive and negative increments are summed separately. A caller that gives up removes its
-	// increment from the batch, and with a single sum that removal could overflow.
+	// The positive and the negative increments are summed separately. If a caller gives up, its
+	// increment is subtracted again, which could overflow a single sum. For example, MaxInt64-1+1
+	// fits in an int64, but not once the -1 is removed.
 	positive, negative int64
-	// callers counts the increments in the batch whose callers have not given up.
+	// numCallers counts the increments in the batch whose callers have not given up.
 	callers  int
 	deadline time.Time // the latest deadline of any caller
 
@@ -177,9 +178,9 @@ func (ic *incrementCoalescer) drain(ctx context.Context, q *incrementQueue) {
 		b.written, b.err = q.writer.add(ctx, b.positive+b.negative)
 		b.cancel()
 		close(b.done)
-		// Wait until the callers of batch b have woken up, so that any who increment again can join
-		// the next batch. Otherwise the callers would split into two groups, each waiting for the
-		// other group's request.
+		// Wait until the callers of batch b have woken up, so that callers that increment in a loop
+		// can join the next batch. Otherwise they would just miss it. The callers would then form
+		// two alternating groups, and each group would wait for the other's request.
 		b.waiting.Wait()
 	}
 }

@@ -8,12 +8,13 @@ import (
 	"github.com/starling-db/starling/causal"
 )
 
-// writerLifetime is how long a counterWriter uses one writer ID. It is a minute less than servers
+// writerIDLifetime is how long a counterWriter uses one writer ID. It is a minute less than servers
 // allow, so that the ID stays valid if the Client corrects its estimate of the server time.
 const writerLifetime = causal.CounterWriterLifetime - time.Minute
 
-// counterWriter sends the increments of one Client to one counter as a running total, which makes
-// every request idempotent. It is not safe for concurrent use.
+// counterWriter sends the increments of one Client to one counter as a running total. Each request
+// carries a writer ID and the sum of all increments made under that ID, so applying a request twice
+// does no harm. It is not safe for concurrent use.
 type counterWriter struct {
 	counter Counter
 	opts    callOptions
@@ -26,7 +27,8 @@ type counterWriter struct {
 	bucketID uint64
 }
 
-// add sends the running total with delta added.
+// add adds delta to the running total and sends the new total. If the counter no longer accepts
+// this writer ID, add starts over with a new ID.
 func (w *counterWriter) add(ctx context.Context, delta int64) (*Written, error) {
 	written, err := w.send(ctx, delta)
 	if e, ok := errors.AsType[*Error](err); ok && e.Reason == reasonWriterClosed {

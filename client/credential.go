@@ -23,7 +23,7 @@ const (
 	// token.
 	tokenRefreshInterval = time.Minute
 	// renewRetryDelay is how long a failure to get a token is cached, so that an incorrect password
-	// is not resent with every call. While the previous token is valid, the delay is
+	// is not resent with every call. If the Client still has a valid token, it waits for the longer
 	// tokenRefreshInterval instead.
 	renewRetryDelay = time.Second
 	// When a node rejects the bearer token, the Client fetches a new token only if the rejected
@@ -76,8 +76,8 @@ func WithLogin(user string, password func(context.Context) (string, error)) Opti
 	}
 }
 
-// toStatusError converts an *Error to a gRPC status, so that other calls can fail with the same
-// reason.
+// toStatusError converts an *Error to a gRPC status, keeping its reason and metadata. This lets an
+// error pass through a gRPC hook, for example from a failed login to the calls that need the token.
 func toStatusError(err error) error {
 	e, ok := errors.AsType[*Error](err)
 	if !ok {
@@ -125,7 +125,8 @@ func (h *cachedToken) usable(now time.Time) bool {
 	return !h.fetchedAt.IsZero() && !h.rejected && (h.expires.IsZero() || now.Before(h.expires))
 }
 
-// token returns the current token and its generation. It blocks only if there is no valid token.
+// token returns the current bearer token and the counter value that identifies it (see
+// credential.generation). It blocks only if there is no valid token.
 func (k *credential) token(ctx context.Context, c *Client) (secret.Text, uint64, error) {
 	for {
 		k.mu.Lock()
@@ -215,7 +216,7 @@ func (k *credential) invalidateTokenForRetry(generation uint64) bool {
 		return false
 	}
 	k.cached.rejected = true
-	k.generation.Add(1) // stop session streams from using the rejected token
+	k.generation.Add(1) // makes KV.Session streams reopen with a new token
 	return true
 }
 
@@ -241,7 +242,7 @@ func (k *credential) attachToken(ctx context.Context, c *Client) (context.Contex
 }
 
 // dialOptions returns dial options that attach the token to every call. Login needs no token, and
-// session streams attach the token when they are opened.
+// KV.Session streams attach the token when they are opened.
 func (k *credential) dialOptions(c *Client) []grpc.DialOption {
 	if k == nil {
 		return nil

@@ -22,8 +22,9 @@ import (
 // fieldDirectRead is the SessionRequest field number of a client-coordinated read.
 const fieldDirectRead protowire.Number = 6
 
-// defaultOwnerLateAfter is how long a client-coordinated read waits before it considers an owner
-// late. It applies until the Client has measured the typical latency.
+// defaultOwnerWait is how long a client-coordinated read waits for the owners before it considers
+// falling back to a server-coordinated get. Once the Client has measured the typical latency, it
+// uses the hedge delay instead.
 const defaultOwnerLateAfter = 100 * time.Millisecond
 
 // directReader performs a Client's client-coordinated reads. Its circuit breaker suspends them
@@ -49,7 +50,7 @@ type directRead struct {
 	lateOwnerAddr string
 }
 
-// directReadCall is the request to one owner.
+// directReadCall is the request that a client-coordinated read sends to one owner.
 type directReadCall struct {
 	sessionCall
 	endpoint   *endpoint
@@ -156,10 +157,10 @@ func (d *directReader) prepareRead(bucket string, key Key, o *callOptions, now t
 // owners for digests. need is the number of owners to ask, and numLocal is the number of live
 // owners in the client's datacenter.
 //
-// While all owners are healthy, the same owner always returns a given item, which saves cache space
-// on the others. Among the nearest owners, the second in the preference list is chosen, because the
-// first already coordinates the item's writes. If an owner is unhealthy or need is 1, the choice is
-// round-robin instead, so that a hot key does not overload one node.
+// Normally, a given item is always requested from the same owner, so the other owners need not
+// cache its value. That owner is the second of the nearest owners in preference list order, because
+// the first already coordinates the item's writes. If an owner is unhealthy or need is 1, the
+// choice is round-robin instead, so that a hot key does not overload one node.
 func (d *directReader) orderOwners(owners []ownerCandidate, need, numLocal int) {
 	c := d.client
 	slices.SortStableFunc(owners, byProximity(c.opts.datacenter))

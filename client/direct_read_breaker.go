@@ -18,7 +18,8 @@ const (
 	unresponsiveCooldown = 250 * time.Millisecond
 	// A failed client-coordinated read wastes about as much work as a successful one saves. When
 	// failures outnumber successes by breakerThreshold, the Client therefore suspends these reads
-	// for breakerCooldown. After that, breakerHalfOpenFailures more failures suspend them again.
+	// for breakerCooldown. When the reads resume, a smaller surplus of breakerHalfOpenFailures
+	// failures suspends them again.
 	breakerThreshold        = 256
 	breakerCooldown         = time.Second
 	breakerHalfOpenFailures = 32
@@ -49,7 +50,8 @@ func (r *directReadCooldown) startIfUnresponsive(now time.Time) (silent bool) {
 // directReadBreaker is a circuit breaker that suspends client-coordinated reads when they mostly
 // fail.
 type directReadBreaker struct {
-	// netFailures is the number of failures minus successes. A success at zero is not counted.
+	// netFailures increases with each failed read, and decreases with each successful read until it
+	// reaches zero.
 	netFailures         atomic.Int32
 	suspendedUntilNanos atomic.Int64 // end of the suspension, in Unix nanoseconds
 }

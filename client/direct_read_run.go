@@ -18,7 +18,8 @@ import (
 // a server-coordinated get.
 func (r *directRead) run(ctx context.Context, start, deadline time.Time) *pb.GetResponse {
 	r.limiterOutcome = adaptive.Failed
-	deadline = earliest(deadline, start.Add(baseAttemptTimeout)) // fall back no later than this
+	// Limit the wait, so that there is time left for a server-coordinated get.
+	deadline = earliest(deadline, start.Add(baseAttemptTimeout))
 	for i := range r.calls {
 		c := &r.calls[i]
 		c.deadline = deadline
@@ -38,7 +39,8 @@ func (r *directRead) run(ctx context.Context, start, deadline time.Time) *pb.Get
 		if !c.completed.Load() {
 			if digestsMatch = false; late && ctx.Err() == nil {
 				r.lateOwnerAddr = c.endpoint.addr
-				c.endpoint.recordDirectReadLatency(time.Since(start), r.client.pool) // a lower bound on the latency
+				// The owner has not responded, so its real latency is at least this long.
+				c.endpoint.recordDirectReadLatency(time.Since(start), r.client.pool)
 			}
 			continue
 		}
@@ -72,9 +74,9 @@ func (r *directRead) cancelCalls() {
 // wait blocks until all owners have responded or one has failed, and then returns true. It returns
 // false if ctx is done or if it gives up on a late owner.
 //
-// Giving up causes a second, server-coordinated get. When all nodes are slow, that get adds load
-// without helping. The method therefore gives up early only if the late owner is unresponsive, or
-// if the budget for hedged reads allows another request.
+// If wait gives up, the read is repeated as a server-coordinated get. When all nodes are slow, that
+// get adds load without helping. The method therefore gives up early only if the late owner is
+// unresponsive, or if the budget for hedged reads allows another request.
 func (r *directRead) wait(ctx context.Context, start, deadline time.Time) bool {
 	delay := r.client.hedges.hedgeDelay(r.client.pool, start)
 	if delay == 0 {
@@ -144,7 +146,7 @@ func (c *directReadCall) replyOrStartCooldown(r *directRead) *pb.OwnReply {
 			c.endpoint.directReadCooldown.start(now, rejectionCooldown)
 			r.client.discovery.requestRefresh()
 		}
-	case err == nil, failure.Code == codes.InvalidArgument: // an older node that lacks this call
+	case err == nil, failure.Code == codes.InvalidArgument: // the node is too old for these reads
 		c.endpoint.directReadCooldown.start(now, unaryFallbackDuration)
 	case failure.Reason == reasonOverloaded: // other owners may be less loaded
 		c.endpoint.directReadCooldown.start(now, rejectionCooldown)

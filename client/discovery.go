@@ -66,7 +66,7 @@ func (d *discovery) refreshLoop(ctx context.Context, interval time.Duration) {
 const (
 	// probeInterval is the interval between checks for slow nodes that are due for a probe.
 	probeInterval = 250 * time.Millisecond
-	// probesToReadmit is the number of consecutive probes that a slow node must answer quickly
+	// requiredFastProbes is the number of consecutive probes that a slow node must answer quickly
 	// before the Client stops avoiding it. A single fast response could be luck.
 	probesToReadmit = 3
 )
@@ -91,7 +91,8 @@ func (d *discovery) probeLoop(ctx context.Context) {
 	}
 }
 
-// probe reports whether a node responds to probesToReadmit consecutive probes with normal latency.
+// probe reports whether a node responds to requiredFastProbes consecutive probes with normal
+// latency.
 func (d *discovery) probe(ctx context.Context, e *endpoint) bool {
 	for range probesToReadmit {
 		ctx, cancel := context.WithTimeout(ctx, slowThreshold(d.pool.medianLatency(time.Now())))
@@ -130,7 +131,8 @@ func (d *discovery) refreshRing(ctx context.Context) error {
 			continue
 		}
 		if best == nil {
-			// One node has answered. The remaining nodes may be down, so they share one timeout.
+			// This is the first reply. Limit the total time spent on the remaining nodes, because
+			// they may all be down.
 			defer time.AfterFunc(ringFetchTimeout, cancel).Stop()
 		}
 		if best == nil || t.numAlive() > best.numAlive() {

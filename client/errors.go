@@ -77,8 +77,8 @@ var (
 	// the future.
 	ErrTooOld = errors.New("request ID outside the retry window")
 	// ErrTooManySiblings indicates that a write would exceed the item's sibling limit. Read the
-	// item and write a single value with the context of that read. For a [Counter], it indicates too
-	// many recent writers.
+	// item and write a single value with the context of that read. For a [Counter], it indicates
+	// that too many separate writers have incremented it recently; see [Counter.Add].
 	ErrTooManySiblings = errors.New("too many siblings")
 	// ErrPrecondition indicates that the item does not satisfy the write's condition or context.
 	// Nothing was written. [Error.Present] holds the current value.
@@ -125,7 +125,7 @@ const (
 	reasonDiskFull           = "DISK_FULL"
 	reasonInvalidContext     = "INVALID_CONTEXT"
 	reasonValueTooLarge      = "VALUE_TOO_LARGE"
-	reasonWriterClosed       = "WRITER_CLOSED"
+	reasonWriterClosed       = "WRITER_CLOSED" // a counter rejected the writer ID; see counterWriter
 	reasonUnauthenticated    = "UNAUTHENTICATED"
 )
 
@@ -326,8 +326,8 @@ func parseFailures(metadata map[string]string) (failures []ReplicaFailure) {
 
 // asOutcomeUnknown converts the last error of a write to ErrOutcomeUnknown, for use when an earlier
 // attempt may have taken effect. The result must not match sentinel errors that describe only the
-// last attempt, especially ErrUnavailable, which promises that nothing was written. A failed
-// precondition is returned unchanged because it holds for all attempts.
+// last attempt, especially ErrUnavailable, which promises that nothing was written. ErrPrecondition
+// is returned unchanged, because it means that no attempt of the write took effect.
 func (e *Error) asOutcomeUnknown() *Error {
 	if e.Is(ErrOutcomeUnknown) || e.Is(ErrPrecondition) {
 		return e
@@ -391,7 +391,8 @@ func contextError(ctx context.Context, op string) *Error {
 	return &Error{Op: op, Code: code, Message: message, cause: cause}
 }
 
-// markUnsupported makes e report that the node is too old for the operation.
+// markUnsupported turns e into an ErrUnsupported error, which states that the node is too old for
+// the operation.
 func (e *Error) markUnsupported() {
 	e.Message = "the node's Starling version does not support " + e.Op + ": upgrade the node"
 	e.sentinels = []error{ErrUnsupported}

@@ -32,7 +32,7 @@ type heartbeat struct{ lastPingNanos, lastReplyNanos atomic.Int64 }
 // poll and returns errNodeUnresponsive.
 func (e *endpoint) pollWhileResponsive(ctx context.Context, maxSilence time.Duration, poll func(context.Context) error,
 ) error {
-	// An in-process Client (see Through) has no connection to ping.
+	// A Client that runs inside a node (see [Through]) has no connection to ping.
 	if e.conn == nil {
 		return poll(ctx)
 	}
@@ -72,8 +72,8 @@ func (e *endpoint) pingUntilUnresponsive(ctx context.Context, maxSilence time.Du
 	}
 }
 
-// ping sends one health check. An error also counts as a response, because a broken connection
-// fails the long poll anyway.
+// ping sends one health check. Any result except a timeout or cancellation counts as a response.
+// Pings need to detect only a hung node, because a broken connection fails the long poll directly.
 func (e *endpoint) ping(ctx context.Context, deadline time.Time) {
 	ctx, cancel := context.WithDeadline(ctx, deadline)
 	defer cancel()

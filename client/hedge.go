@@ -37,7 +37,7 @@ type hedgeState struct {
 	maxHedgeFraction float64 // see HedgeShare
 
 	mu     sync.Mutex
-	tokens float64        // remaining budget
+	tokens float64        // token bucket balance; each hedged read costs one token
 	delay  cachedDuration // wait before hedging; 0 disables hedging
 }
 
@@ -88,8 +88,9 @@ type p95Estimator struct {
 	initialSamples    [minLatencySamples]time.Duration
 }
 
-// p95StepDivisor sets the step size to 1/p95StepDivisor of the estimate. The step is small enough
-// for a stable estimate, and large enough to track a change within 100 samples.
+// p95StepDivisor sets the step by which a p95Estimator adjusts its estimate: one step is the
+// current estimate divided by p95StepDivisor. The step is small enough for a stable estimate, and
+// large enough to track a change within 100 samples.
 const p95StepDivisor = 80
 
 func (q *p95Estimator) add(d time.Duration) {
@@ -159,7 +160,7 @@ func sendHedged[T any](
 		return reply, e, err
 	}
 	c.counters.hedgesWon.Add(1)
-	e.recordReadLatency(took) // a lower bound on the latency
+	e.recordReadLatency(took) // e lost the race, so its real latency is at least this long
 	p.recordLatency(e, took, time.Now())
 	p.recordLatency(h.endpoint, h.latency, time.Now())
 	c.hedges.recordCompletedRead(h.endpoint, h.latency, nil)
@@ -179,7 +180,8 @@ func (h *hedgeState) recordCompletedRead(responder *endpoint, took time.Duration
 type hedgedRequest[T any] struct {
 	client *Client
 	addr   string
-	// running is done when run returns. Wait for it before reading the fields below.
+	// running tracks the goroutine that sends the request. Wait for it before reading the fields
+	// below.
 	running   sync.WaitGroup
 	sent      bool
 	succeeded bool
@@ -188,8 +190,8 @@ type hedgedRequest[T any] struct {
 	latency   time.Duration
 }
 
-// run sends the hedged request if the node is healthy and the budgets allow it. If that request
-// succeeds, run cancels the original one.
+// run sends the hedged request if the node is healthy and the retry and hedging budgets allow it.
+// If that request succeeds, run cancels the original one.
 func (h *hedgedRequest[T]) run(ctx context.Context, cancel context.CancelFunc, send attemptFunc[T]) {
 	defer h.running.Done()
 	start := time.Now()

@@ -93,8 +93,9 @@ func (d *discovery) verifyAndUpdateIdentity(r *pb.RingResponse) error {
 }
 
 // fromOtherCluster reports whether the node that the Client called belongs to another cluster. The
-// reason WRONG_CLUSTER alone does not prove that, because a node can also relay that error from one
-// of its peers. A relayed error lacks frames.ExpectedClusterKey.
+// reason WRONG_CLUSTER alone does not prove that, because a node of the right cluster can also
+// relay that error from one of its peers. Only a direct rejection has frames.ExpectedClusterKey in
+// its metadata.
 func (e *Error) fromOtherCluster() bool {
 	_, expected := e.Metadata[frames.ExpectedClusterKey]
 	return expected && e.Reason == reasonWrongCluster
@@ -102,13 +103,13 @@ func (e *Error) fromOtherCluster() bool {
 
 // clusterVerifier verifies that each connection to one address reaches the Client's cluster. It
 // implements credentials.PerRPCCredentials because gRPC calls that hook after it has picked a
-// connection and before it sends a byte. An interceptor runs earlier, and would miss the reconnect
-// that the call itself triggers.
+// connection and before it sends a byte. An interceptor would run too early: the call could still
+// trigger a reconnect and be sent on the new, unverified connection.
 type clusterVerifier struct {
 	client  *Client
 	cluster pb.ClusterClient
 	// numDials counts the connection attempts to the address, and thereby numbers the connections.
-	// verifiedDial is the number of the last connection that was confirmed to reach the right
+	// verifiedDialNumber is the number of the last connection that was confirmed to reach the right
 	// cluster. The current connection is verified if the two are equal.
 	numDials, verifiedDial atomic.Uint64
 	// verifySem is a semaphore with one slot: concurrent calls share one verification.
@@ -178,11 +179,14 @@ func (k *clusterVerifier) verify(ctx context.Context) error {
 		// so that it fails with the node's own explanation.
 		return nil
 	case failure.Reason == "" && failure.Code == codes.Unavailable:
-		return nil // the connection that gRPC picked is gone; another one is verified in turn
+		// The connection has broken, so the call cannot be sent on it. If gRPC picks another
+		// connection, it calls GetRequestMetadata again, which verifies that connection.
+		return nil
 	case failure.Reason == reasonNotReady:
-		// The node may not have joined a cluster yet. If the Client is not pinned to a cluster
-		// either, allow the call, for example to get the node's status. Do not allow a session
-		// stream, because it would stay open and unverified after the node joins a cluster.
+		// The node may not have joined a cluster yet. If the Client has not learned its cluster's
+		// identity either, allow the call, for example to get the node's status. Do not allow a
+		// KV.Session stream, because it would stay open and unverified after the node joins a
+		// cluster.
 		if k.client.discovery.identity.Load() == nil && call.Method != pb.KV_Session_FullMethodName {
 			return nil
 		}

@@ -46,7 +46,7 @@ const (
 	IndexBase64 IndexType = "base64"
 )
 
-// indexTypes is indexed by pb.IndexFieldType.
+// indexTypes maps each pb.IndexFieldType value to its IndexType.
 var indexTypes = []IndexType{"unknown", IndexString, IndexNumber, IndexBase64}
 
 // IndexField selects one field of a JSON value.
@@ -136,7 +136,7 @@ func (ix Index) proto() *pb.Index {
 }
 
 func (f IndexField) proto() *pb.IndexField {
-	kind := pb.IndexFieldType(slices.Index(indexTypes, cmp.Or(f.Type, IndexString))) // the node validates it
+	kind := pb.IndexFieldType(slices.Index(indexTypes, cmp.Or(f.Type, IndexString))) // the node rejects unknown types
 	return &pb.IndexField{Pointer: f.Pointer, Type: kind}
 }
 
@@ -148,7 +148,8 @@ func indexesFromProto(indexes []*pb.Index) (out []Index) {
 	return out
 }
 
-// checkIndexText returns an error if protobuf cannot encode a name or a pointer of the indexes.
+// validateIndexUTF8 returns an error if an index's name or JSON Pointer is not valid UTF-8, which
+// protobuf requires of strings.
 func checkIndexText(indexes []Index) *Error {
 	for _, ix := range indexes {
 		if !utf8.ValidString(ix.Name) ||

@@ -45,9 +45,10 @@ func (b *IndexBound) proto() *pb.IndexBound {
 // iterator yields it with an empty [Page] and stops. Every page contacts all owners of the bucket and
 // needs a strict quorum in every partition.
 //
-// A query is not a snapshot: an item whose indexed fields change meanwhile may appear twice or not at
-// all. An item with siblings appears once for each distinct match, with all its siblings. No
-// [Resolver] is applied, because the resolved value might not match.
+// A query is not a snapshot: an item whose indexed fields change meanwhile may appear twice or not
+// at all. If several siblings of an item match with different field values, the item appears once
+// per value, each time with all its siblings. No [Resolver] is applied, because the resolved value
+// might not match.
 //
 // Supported options: [R], [Consistency] and [Timeout] (per page).
 func (x Indexes) Query(ctx context.Context, name string, r IndexRange, opts ...CallOption) iter.Seq2[Page, error] {

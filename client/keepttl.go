@@ -45,7 +45,9 @@ func keepTTLProto(initial *pb.TimeToLive) *pb.TimeToLive {
 	case *pb.TimeToLive_None:
 		keep.Initial = &pb.KeepTimeToLive_None{None: k.None}
 	}
-	return &pb.TimeToLive{Kind: &pb.TimeToLive_None{None: false}, Keep: keep} // older nodes reject None: false
+	// Older nodes do not know the Keep field. Also send None: false, which they reject as invalid,
+	// so that they fail the write instead of silently ignoring Keep.
+	return &pb.TimeToLive{Kind: &pb.TimeToLive_None{None: false}, Keep: keep}
 }
 
 // translateKeepTTLUnsupported turns e into ErrUnsupported if an older node rejected KeepTTL. This

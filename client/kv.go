@@ -55,7 +55,7 @@ func (c *Client) put(
 	op.overwritesAll = o.causalContext == overwriteAllContext
 	op.optionErr = cmp.Or(op.optionErr, validateTTL(o.ttl))
 	reply, id, err := invokeWrite(ctx, c, op, o, func(id RequestID) attemptFunc[*pb.PutResponse] {
-		s := o.session // capturing o would move it to the heap
+		s := o.session // if the closure below captured o, o would escape to the heap
 		request := &pb.PutRequest{
 			Bucket: bucket, Key: key.proto(), Value: value,
 			Context: o.causalContext.Bytes(), RequestId: id[:], Options: o.writeProto(c.opts.datacenter), Ttl: o.ttl,

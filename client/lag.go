@@ -42,11 +42,11 @@ type Lag struct {
 	Hints uint64
 	// OldestHint is the age of the oldest hint.
 	OldestHint time.Duration
-	// Exchange is the time since the last anti-entropy exchange with the least recently
-	// synchronized peer. It covers only exchanges that this node initiates.
+	// Exchange is the longest time that this node has gone without an anti-entropy exchange with
+	// one of its peers. Only exchanges that this node initiates count.
 	Exchange time.Duration
-	// HasExchange is false if the node initiates no exchanges. In each pair of owners, only one is
-	// the initiator.
+	// HasExchange reports whether Exchange is set. In each pair of owners, only one node initiates
+	// anti-entropy exchanges, so a node may initiate none.
 	HasExchange bool
 	// Mended is the number of replicas, local and remote, that this node's anti-entropy exchanges
 	// have repaired since it started.

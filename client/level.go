@@ -136,7 +136,7 @@ func (l Level) proto() *pb.Consistency {
 func levelFromProto(c *pb.Consistency) Level {
 	switch kind := c.GetKind().(type) {
 	case *pb.Consistency_Replicas:
-		return Level(min(kind.Replicas, math.MaxInt32)) // negative values are named levels
+		return Level(min(kind.Replicas, math.MaxInt32)) // avoid overflow: a negative Level means Quorum, All, etc.
 	case *pb.Consistency_Level:
 		for _, named := range levelNames {
 			if kind.Level == named.wire {

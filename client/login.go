@@ -75,7 +75,7 @@ func (c *Client) CreateToken(ctx context.Context, user string, ttl time.Duration
 //
 // Supported options: [Timeout].
 func (c *Client) RevokeToken(ctx context.Context, token string, opts ...CallOption) (id string, err error) {
-	op := c.opts.tlsOnlyCall("revoke a token", kindRead, opts) // idempotent
+	op := c.opts.tlsOnlyCall("revoke a token", kindRead, opts) // idempotent, so retried like a read
 	reply, err := invokeCluster(ctx, c, op, pb.ClusterClient.RevokeToken, &pb.RevokeTokenRequest{Token: token})
 	return reply.GetId(), err
 }
@@ -93,7 +93,8 @@ func (c *Client) SetPassword(ctx context.Context, user, password string, opts ..
 }
 
 // ChangePassword is like [Client.SetPassword], but for a Client that authenticates with a token or
-// login. Pass the authenticated user's current password as present, and the new one as password.
+// login. The argument named present is the authenticated user's current password, and password is
+// the new password.
 func (c *Client) ChangePassword(ctx context.Context, user, present, password string, opts ...CallOption) error {
 	_, err := invokeCluster(ctx, c, c.opts.tlsOnlyCall("set a password", kindNonIdempotent, opts),
 		pb.ClusterClient.SetPassword,

@@ -14,7 +14,8 @@ var statsOpNames = [...]string{
 	"get", "put", "set", "delete", "batch get", "batch put", "batch set", "query", "scan", "other",
 }
 
-// Call outcomes, in order of precedence. outcomeNames holds their names in Stats.
+// Call outcomes. A call is counted under the first outcome that matches its error. outcomeNames
+// holds their names in Stats.
 const (
 	outcomeOK = iota
 	outcomeUnknown
@@ -59,7 +60,7 @@ var latencyBounds = [...]time.Duration{
 	time.Second, 2500 * time.Millisecond, 5 * time.Second, 10 * time.Second,
 }
 
-// counters holds a Client's metrics. All are monotonic except the in-flight gauges.
+// clientMetrics holds a Client's metrics. All are monotonic except the in-flight gauges.
 type counters struct {
 	calls                                   [len(statsOpNames)]callCounters
 	retries, hedges, hedgesWon, directReads atomic.Uint64

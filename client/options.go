@@ -124,7 +124,7 @@ func RandomFrom(r io.Reader) Option {
 type CallOption func(*callOptions)
 
 type callOptions struct {
-	r, w                 Level
+	r, w                 Level // consistency levels for reads and writes
 	quorumMode           Mode
 	durability           Durability
 	ttl                  *pb.TimeToLive
@@ -138,7 +138,7 @@ type callOptions struct {
 	localOnly            bool
 	includeUsage         bool
 	includePartitionLags bool
-	accessKey            bool
+	accessKey            bool // set by AsAccessKey
 	// requestIDSet is true if the call uses WithRequestID, even with the zero ID.
 	requestIDSet bool
 	// resolverSet is true if the call uses WithResolver. resolver then overrides the bucket's
@@ -153,7 +153,8 @@ type callOptions struct {
 	optionErr *Error
 }
 
-// newCallOptions applies options without checking them. Calls use optionSet.parse.
+// newCallOptions applies opts without checking that the call supports them. optionSet.parse
+// performs that check.
 func newCallOptions(opts []CallOption) callOptions {
 	var o callOptions
 	o.apply(opts)

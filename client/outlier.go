@@ -14,10 +14,10 @@ const (
 	// maxConsecutiveSlow is the number of consecutive slow responses after which a node is marked
 	// slow.
 	maxConsecutiveSlow = 2
-	// A pause on a node delays all calls in flight. If the pause lasts at most maxToleratedPause,
-	// all of those calls together count as one slow response, so the node is not marked slow.
-	// Avoiding the node would cost more than the pause did. That is especially true in linearizable
-	// buckets, where switching coordinators costs extra round trips per item.
+	// A brief stall on a node, such as a GC pause, delays all calls in flight at once. If the stall
+	// lasts at most maxToleratedPause, those calls together count as one slow response, so the node
+	// is not marked slow. Routing around the node would cost more than the stall did, especially in
+	// linearizable buckets, where a new coordinator needs extra round trips per item.
 	maxToleratedPause = 250 * time.Millisecond
 	// A slow node is probed after minProbeDelay. The interval doubles, up to maxProbeDelay, each
 	// time the node is found slow again. It resets once the node has been healthy for
@@ -32,8 +32,8 @@ const (
 type outlierState struct {
 	latency         time.Duration // smoothed single-item latency; 0 if unknown
 	consecutiveSlow int           // consecutive slow responses
-	lastSlowAt      time.Time     // time of the last slow response counted
-	ejected         bool
+	lastSlowAt      time.Time     // when consecutiveSlow was last incremented
+	ejected         bool          // true while the node is marked slow
 	// While the node is marked slow, nextProbeAt is the time of the next probe and probeDelay is
 	// the interval between probes.
 	nextProbeAt time.Time

@@ -93,7 +93,7 @@ func (r *Range) narrowToPrefix() {
 		next = next[:len(next)-1]
 	}
 	if len(next) == 0 {
-		return // no sort key follows the prefix
+		return // the prefix is all 0xff bytes, so it has no upper bound
 	}
 	next = bytes.Clone(next)
 	next[len(next)-1]++
@@ -103,7 +103,8 @@ func (r *Range) narrowToPrefix() {
 }
 
 // queryPage fetches one page and filters it by sort key prefix. It also returns the number of
-// matching items, including any that a Resolver dropped from the page.
+// matching items, including any that are omitted from the page because a Resolver returned
+// ErrDelete.
 func queryPage(
 	ctx context.Context, c *Client, request *pb.QueryRequest, prefix []byte, o *callOptions,
 ) (page Page, numMatched int, err error) {

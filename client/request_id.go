@@ -47,9 +47,9 @@ func (g *idGenerator) forCall(o *callOptions) (RequestID, error) {
 // a first attempt can be rejected this way. If the client generated the ID and no attempt can have
 // taken effect, the client safely resends the write with a new ID.
 
-// needsNewID reports whether a write that failed with err may be resent with a new request ID. It
-// is never true if the caller supplied the ID, because REQUEST_TOO_OLD is then reported as an
-// unknown outcome.
+// canRetryWithNewID reports whether a write that failed with err may be resent with a new request
+// ID. It is never true if the caller supplied the ID. An earlier call may have applied the write
+// under that ID, so the client reports REQUEST_TOO_OLD as an unknown outcome.
 func needsNewID(err error) bool {
 	e, ok := errors.AsType[*Error](err)
 	return ok && e.Is(ErrTooOld) && !e.Is(ErrOutcomeUnknown) && e.Metadata["evicted"] != ""
@@ -68,8 +68,8 @@ func (g *idGenerator) regenerateIDs(work []batchItem, ids []RequestID, outcomes 
 }
 
 // invokeWrite executes a put or delete like invoke, and resends it with a new request ID if
-// needsNewID allows that. send(id) returns a function that makes one attempt with that request ID.
-// The result includes the ID of the attempt that succeeded.
+// canRetryWithNewID allows that. send(id) returns a function that makes one attempt with that
+// request ID. The result includes the ID of the attempt that succeeded.
 func invokeWrite[T any](
 	ctx context.Context, c *Client, op call, o *callOptions, send func(RequestID) attemptFunc[T],
 ) (reply T, id RequestID, err error) {

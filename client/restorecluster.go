@@ -50,7 +50,7 @@ type ClusterRestoration struct {
 
 // RestoreCluster restores all buckets with their settings, and all users, roles and grants, to one
 // point in time. The buckets must be absent or empty. Existing grants, revocations and passwords
-// take precedence over archived ones. Tokens are not restored.
+// take precedence over archived ones. Bearer tokens are not restored.
 //
 // The call plans the whole restore first, and changes nothing if planning fails. It returns once
 // the restores have started; see [Client.RestoreBucket] for how to follow them. After an error or

@@ -16,7 +16,8 @@ type retrySafety uint8
 const (
 	// kindRead marks a call that has no side effects.
 	kindRead retrySafety = iota
-	// kindWrite marks a call that is idempotent, either inherently or through its request ID.
+	// kindIdempotentWrite marks a call that is idempotent, either inherently or through its request
+	// ID.
 	kindWrite
 	// kindNonIdempotent marks a call that is not idempotent. It may be resent only if the previous
 	// attempt is known to have had no effect.
@@ -123,8 +124,9 @@ func attemptTimeout(bytes int) time.Duration {
 	return baseAttemptTimeout + time.Duration(bytes)*time.Second/minBytesPerSecond
 }
 
-// attemptTimeoutReduction returns the amount by which to shorten the attempt timeout, given the
-// typical latency (0 if unknown).
+// attemptTimeoutReduction returns how much to subtract from baseAttemptTimeout, so that a hung node
+// is abandoned sooner in a fast cluster. typical is the median latency across nodes, or 0 if
+// unknown.
 func attemptTimeoutReduction(typical time.Duration) time.Duration {
 	if typical == 0 {
 		return 0

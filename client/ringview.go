@@ -38,8 +38,9 @@ type RingMember struct {
 	Name, Zone string
 	// Weight determines the node's share of the partitions, relative to other members.
 	Weight int
-	// Partitions is the number of partitions that the node owns at replication factor 3 (or lower
-	// in a smaller cluster). NextPartitions is the number after the rebalance in progress.
+	// Partitions is the number of partitions that the node owns, assuming three replicas per
+	// partition (fewer if the cluster has fewer nodes). NextPartitions is the number after the
+	// rebalance in progress.
 	Partitions, NextPartitions int
 	// Departing is true if the node is no longer a member but is still handing off its data.
 	Departing bool

@@ -79,11 +79,12 @@ type scanStream struct {
 	// ScanOptions.Prefix. Older nodes ignore the prefix and count such items toward the limit. The
 	// client therefore stops sending ScanOptions.Limit and enforces that limit itself.
 	prefixIgnored bool
-	// rereadLimit is used only if prefixIgnored is true. A page can then hold more matching items
-	// than ScanOptions.Limit allows. The client requests that page again with rereadLimit as the
-	// limit, so that the page ends at the last wanted item. Zero means no limit.
+	// rereadLimit is the item limit that is sent instead of ScanOptions.Limit once prefixIgnored is
+	// true. It is normally 0 (no limit). If a page then has more matching items than the caller
+	// wants, the client requests the page again, with rereadLimit set so that the page ends at the
+	// last wanted item.
 	rereadLimit int
-	// limited is true if the stream was opened with a limit.
+	// streamHasLimit is true if the stream was opened with a limit on the number of items.
 	limited bool
 }
 
@@ -127,14 +128,15 @@ func (r *scanStream) next(ctx context.Context) (Page, error) {
 	}
 	r.options.Resume = page.Resume
 	if r.options.Limit > 0 {
-		r.options.Limit -= len(items) // count items that a Resolver dropped, as the server does
+		// Items that a Resolver removed from the page still count, because the server counted them.
+		r.options.Limit -= len(items)
 		// Stop when the limit is reached, because a limit of 0 would mean no limit.
 		r.finished = r.options.Limit <= 0
 	}
 	return page, nil
 }
 
-// countThroughMatch returns the number of items up to and including the nth one whose partition key
+// countUpToNthMatch returns the number of items up to and including the nth one whose partition key
 // has the prefix.
 func countThroughMatch(items []*pb.Item, prefix []byte, n int) int {
 	for i, item := range items {
@@ -147,8 +149,9 @@ func countThroughMatch(items []*pb.Item, prefix []byte, n int) int {
 	return len(items)
 }
 
-// valuesContext is a context that takes its values from another context, so that a stream carries
-// the values added by a Tracer.
+// valuesContext takes its cancellation from the embedded Context and its values from another. A
+// stream uses it to outlive the attempt that opened it, while keeping that attempt's tracing
+// values.
 type valuesContext struct {
 	context.Context
 	values context.Context

@@ -15,8 +15,8 @@ import (
 	pb "github.com/starling-db/starling/proto/starling/v1"
 )
 
-// sessionCall holds a request and, later, its outcome. The session owns it from submission until it
-// is completed or abandoned.
+// sessionCall holds one request on a KV.Session stream and, later, its outcome. The stream's
+// multiplexer (see [session]) owns it from submission until it is completed or abandoned.
 type sessionCall struct {
 	id uint64
 	// body is the request, encoded as a field of SessionRequest. It is encoded before the call is
@@ -24,9 +24,9 @@ type sessionCall struct {
 	// returns, even after a timeout.
 	body     []byte
 	size     int       // upper bound on the encoded size in a frame, in bytes
-	deadline time.Time // zero if none
+	deadline time.Time // zero if the call has no deadline
 
-	done  chan struct{} // capacity 1; nil if the caller waits on group
+	done  chan struct{} // signaled on completion; nil if the caller waits on group instead
 	group *callGroup
 	// completed becomes true once the fields below are set.
 	completed atomic.Bool
@@ -38,7 +38,7 @@ type sessionCall struct {
 // callGroup lets one caller wait for several calls. It wakes the caller when all calls have
 // completed, and whenever a call fails.
 type callGroup struct {
-	remaining atomic.Int32
+	remaining atomic.Int32  // number of calls that have not completed
 	done      chan struct{} // has capacity for one signal per call
 }
 
@@ -53,7 +53,8 @@ func newSessionCall(kind protowire.Number, request proto.Message, size int) *ses
 	return c
 }
 
-// encode sets the request. size must be wire.Size(request).
+// encode stores the encoded request in c.body. kind is its field number in SessionRequest. size
+// must be wire.Size(request).
 func (c *sessionCall) encode(kind protowire.Number, request proto.Message, size int) {
 	b := make([]byte, 0, size+1+binary.MaxVarintLen32)
 	b = protowire.AppendTag(b, kind, protowire.BytesType)
@@ -84,7 +85,7 @@ func (s *session) addTraceparent(ctx context.Context, c *sessionCall) {
 func (c *sessionCall) complete(now time.Time) {
 	c.endedAt = now
 	failed := c.err != nil || c.reply.GetError() != nil
-	c.completed.Store(true) // ownership passes to the caller
+	c.completed.Store(true) // the waiting caller may now read the result
 	if c.group == nil {
 		c.done <- struct{}{}
 	} else if left := c.group.remaining.Add(-1); left == 0 || failed {

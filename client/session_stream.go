@@ -42,9 +42,9 @@ func (s *session) submit(c *sessionCall) error {
 	return nil
 }
 
-// abandon removes a call from the session. The first result is true if the request may have reached
-// the node. The second is false if there was nothing to remove because the call had already
-// completed.
+// abandon removes a queued or in-flight call whose caller has stopped waiting. The first result is
+// true if the request may have reached the node. The second is false if there was nothing to remove
+// because the call had already completed.
 func (s *session) abandon(c *sessionCall) (sent, removed bool) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -74,7 +74,9 @@ func callErrorFromStreamStatus(end *status.Status, sent bool) error {
 		return errUseUnary
 	}
 	if cause := newError("", "", end); sent && cause.Reason != reasonNotReady && !cause.fromOtherCluster() {
-		end = status.New(end.Code(), end.Message()) // drop the session's reason, which does not apply to the call
+		// Drop the stream's error reason. The retry logic could take it as proof that this call had
+		// no effect.
+		end = status.New(end.Code(), end.Message())
 	}
 	return &sessionError{status: end, maybeSent: sent}
 }
@@ -120,9 +122,10 @@ func (s *session) runStream(ctx context.Context, cancel context.CancelFunc) *sta
 	return streamEndStatus(<-ended) // only the reader receives the stream's status
 }
 
-// streamEndStatus returns the status of a session that has ended. Most status codes describe the
-// stream and would be misleading as the result of one of its calls. They become Unavailable, so
-// that the calls are retried on another node, as after a broken connection.
+// streamEndStatus returns the status with which to fail the remaining calls of a stream that ended
+// with err. Most status codes describe the stream and would be misleading as the result of one of
+// its calls. They become Unavailable, so that the calls are retried on another node, as after a
+// broken connection.
 func streamEndStatus(err error) *status.Status {
 	if errors.Is(err, io.EOF) {
 		return status.New(codes.Unavailable, "the node closed the session")

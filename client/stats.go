@@ -30,7 +30,7 @@ type Stats struct {
 	Compared uint64 `json:"compared"`
 	// Connections is the number of nodes with an open connection.
 	Connections int `json:"connections"`
-	// Sessions is the number of connections with an open session, the stream that multiplexes
+	// Sessions is the number of connections with an open KV.Session gRPC stream, which multiplexes
 	// single-item calls.
 	Sessions int `json:"sessions"`
 	// Nodes lists all known nodes, sorted by address. An address passed to [Open] has its own entry
@@ -75,7 +75,8 @@ type NodeStats struct {
 	Addr string `json:"addr"`
 	// Connected is true if the Client has an open connection to the node.
 	Connected bool `json:"connected"`
-	// Session is true if that connection has an open session.
+	// Session is true if the connection has an open KV.Session gRPC stream, which multiplexes
+	// single-item calls.
 	Session bool `json:"session"`
 	// Avoided is the reason why the Client tries other nodes first, or empty if it does not:
 	//
@@ -148,7 +149,7 @@ func (d *discovery) nodeStats(now time.Time) []NodeStats {
 		if e := endpoints[addr]; e != nil {
 			n = e.stats(now)
 		}
-		switch ranks[addr] { // an address outside the ring gets the zero rank
+		switch ranks[addr] { // a seed address that is not in the ring defaults to rankAlive
 		case rankDead:
 			n.Avoided = "dead"
 		case rankSuspect:

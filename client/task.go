@@ -61,8 +61,8 @@ type Task struct {
 	// damaged.
 	ArchiveIncomplete bool
 
-	// version changes whenever the task does. WaitTask sends it to the node to wait for a newer
-	// snapshot.
+	// version changes whenever the task does. WaitTask sends it in a long poll, which the node
+	// answers when the task has changed again.
 	version uint64
 }
 
@@ -191,9 +191,9 @@ const (
 )
 
 // WaitTask blocks until a task ends and returns its final snapshot. Check [Task.State] to see
-// whether it succeeded. If seen is not nil, WaitTask calls it with the initial snapshot and after
-// each change. If ctx is done first, WaitTask returns an error and the task keeps running. Other
-// errors are the same as for [Client.Task].
+// whether it succeeded. If the callback seen is not nil, WaitTask calls it with the initial
+// snapshot and after each change. If ctx is done first, WaitTask returns an error and the task
+// keeps running. Other errors are the same as for [Client.Task].
 //
 // Supported options: [Timeout], which applies to each request.
 func (c *Client) WaitTask(ctx context.Context, id string, seen func(*Task), opts ...CallOption) (*Task, error) {

@@ -19,7 +19,9 @@ import (
 func Through(conn grpc.ClientConnInterface) *Client {
 	const localAddr = "this process"
 	o := defaultOptions()
-	o.maxTries, o.tls = 1, &tls.Config{MinVersion: tls.VersionTLS13} // allow calls that carry secrets
+	// The TLS configuration is never used to connect. It is set because calls such as Login refuse
+	// to send secrets without one.
+	o.maxTries, o.tls = 1, &tls.Config{MinVersion: tls.VersionTLS13}
 	c := newClient(o, []string{localAddr})
 	c.ctx, c.stop = context.Background(), func() {}
 	e := &endpoint{addr: localAddr, kv: pb.NewKVClient(conn), cluster: pb.NewClusterClient(conn)}
@@ -43,8 +45,8 @@ const gatewayTries = 3
 // everyone else before the node could apply its per-user limits.
 //
 // The Client does not retry a call that the node rejects as overloaded, because one throttled
-// caller would drain the shared retry budget. It also does not split a denied [Client.BatchDelete]
-// into single deletes.
+// caller would drain the shared retry budget. If the node denies permission for a
+// [Client.BatchDelete], the Client does not retry the keys one by one.
 func Gateway(conn grpc.ClientConnInterface) *Client {
 	c := Through(conn)
 	c.isGateway, c.opts.maxTries = true, gatewayTries

@@ -45,7 +45,7 @@ func LoadTLS(dir string) (*tls.Config, error) {
 	}
 	config := identity.ClientTLSConfig(func() identity.TrustPolicy { return reload().trust })
 	config.GetClientCertificate = func(*tls.CertificateRequestInfo) (*tls.Certificate, error) {
-		files := last.Load() // loaded when the node's certificate was verified
+		files := last.Load() // already reloaded in this handshake, to verify the node's certificate
 		if err := files.verifyClientCert(); err != nil {
 			return nil, fmt.Errorf("invalid client certificate: %w", err)
 		}

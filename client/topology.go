@@ -212,7 +212,7 @@ type routeBuilder struct {
 	pool               *pool
 	avoidAddr          string // address of a node to try last
 	seen               map[string]bool
-	preferred, avoided []string
+	preferred, avoided []string // the route is preferred followed by avoided
 }
 
 func (r *routeBuilder) add(addr string) {
@@ -227,8 +227,9 @@ func (r *routeBuilder) add(addr string) {
 	r.preferred = append(r.preferred, addr)
 }
 
-// addNodes appends to the route the address of each node for which match returns true. The owners
-// come first, rotated by offset.
+// addNodes appends to the route the address of each node for which match returns true.
+// nodes[:owners] are the item's owners. They are added first, starting at index offset and wrapping
+// around, which spreads calls across them.
 func (r *routeBuilder) addNodes(nodes []nodeRoute, owners, offset int, match func(*nodeRoute) bool) {
 	for i := range nodes {
 		at := i

@@ -64,8 +64,9 @@ func (t touchCall) run(ctx context.Context, ttl CallOption, opts []CallOption) (
 	// value. The last attempt omits the list and touches whichever versions are current, so that
 	// writes to a hot key cannot starve the call.
 	backoff, maybeApplied := newBackoff(), false
-	// If an earlier attempt may have taken effect, report an unknown outcome. The failure of the
-	// last attempt does not rule that out, because only linearizable buckets deduplicate touches.
+	// If an earlier attempt may have taken effect, report an unknown outcome. The last attempt's
+	// error is no evidence about earlier attempts, because a node recognizes a repeated Touch only
+	// in linearizable buckets.
 	defer func() {
 		if e, ok := errors.AsType[*Error](err); ok && maybeApplied && !e.Is(ErrOutcomeUnknown) && !e.Is(ErrStaleToken) {
 			err = (&Error{Op: t.opName, Code: e.Code, Message: e.Message}).asOutcomeUnknown()

@@ -36,7 +36,8 @@ var (
 // create.
 type Transactions struct {
 	client *Client
-	// token and fingerprint are set by WithToken and WithFingerprint.
+	// idempotencyToken is set by WithToken. fingerprint is set by WithFingerprint, and identifies
+	// the transaction's content in case the token is reused.
 	token, fingerprint []byte
 }
 
@@ -86,7 +87,9 @@ func (t Transactions) Write(ctx context.Context, actions []Action, opts ...CallO
 	}
 	request := &pb.TransactRequest{Token: t.token, Fingerprint: t.fingerprint, Again: !o.requestID.IsZero()}
 	op := writeCall(transactOp, actions[0].item.Bucket, actions[0].item.Key, 0, &o)
-	op.attemptTimeout = 0 // the node itself retries after conflicts
+	// Do not use the short timeout of single-item attempts. A transaction can take longer, because
+	// the node retries it after conflicts.
+	op.attemptTimeout = 0
 	for i, a := range actions {
 		action, err := a.proto()
 		if err != nil {
@@ -115,7 +118,9 @@ func (t Transactions) Write(ctx context.Context, actions []Action, opts ...CallO
 func (t Transactions) send(ctx context.Context, op call, request *pb.TransactRequest) (*pb.TransactResponse, error) {
 	return invoke(ctx, t.client, op,
 		func(ctx context.Context, e *endpoint, opts ...grpc.CallOption) (*pb.TransactResponse, error) {
-			defer func() { request.Again = true }() // this attempt may still take effect
+			// Mark any further attempt as a retry, because this attempt may take effect even if it
+			// fails.
+			defer func() { request.Again = true }()
 			return e.transactions.Transact(ctx, request, opts...)
 		})
 }
@@ -131,9 +136,9 @@ func FailedAction(err error) (position int, ok bool) {
 	return position, err == nil
 }
 
-// Committed reports whether a transaction with the handle's token has committed in the last ten
-// minutes. If such a transaction is in progress, Committed waits for its outcome. A false result is
-// not final, because a delayed request can still arrive and commit.
+// Committed reports whether a transaction with t's idempotency token (see [Transactions.WithToken])
+// has committed in the last ten minutes. If such a transaction is in progress, Committed waits for
+// its outcome. A false result is not final, because a delayed request can still arrive and commit.
 //
 // Supported options: [Timeout].
 func (t Transactions) Committed(ctx context.Context, opts ...CallOption) (bool, error) {

@@ -23,7 +23,7 @@ func (r ItemRef) equal(o ItemRef) bool {
 // Action is a transaction's condition on one item, its write to the item, or both.
 type Action struct {
 	item  ItemRef
-	write *pb.TransactAction // has only the field Write
+	write *pb.TransactAction // only its Write field is set; nil if the action is just a condition
 	opts  callOptions
 }
 

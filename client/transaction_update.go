@@ -92,7 +92,7 @@ func (t Transactions) tryUpdate(ctx context.Context, items []ItemRef, f func([]*
 
 // endWithoutWrite ends an Update whose callback returned err or no actions. An earlier Update with
 // the same idempotency token may have committed, and the callback may have declined because it saw
-// those writes. If the token has committed, endWithoutWrite therefore reports success.
+// those writes. If such an Update has committed, endWithoutWrite therefore reports success.
 func (t Transactions) endWithoutWrite(ctx context.Context, err error) (*Commit, error) {
 	if len(t.token) > 0 {
 		if committed, err := t.Committed(ctx); err != nil {

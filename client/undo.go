@@ -18,9 +18,9 @@ type UndoRequest struct {
 	From, To time.Time
 	// Prefix restricts the undo to partition keys with this prefix.
 	Prefix []byte
-	// Fence is the fencing token ([WithFence]) that the undo uses for items that are protected by a
-	// fencing token. If Fence is 0, the undo uses the token that each item had at time From, and
-	// therefore skips items that have since been written with a higher token.
+	// Fence is the fencing token to send when reverting items that were written with [WithFence].
+	// If Fence is 0, the undo sends the token that each item had at time From, and therefore skips
+	// items that have since been written with a higher token.
 	Fence uint64
 	// Apply reverts the items. If it is false, the task only lists them.
 	Apply bool
@@ -89,7 +89,8 @@ func (c *Client) StartUndo(ctx context.Context, r UndoRequest, opts ...CallOptio
 		Bucket: r.Bucket, FromMs: r.From.UnixMilli(), ToMs: r.To.UnixMilli(), Prefix: r.Prefix, Fence: r.Fence,
 		Apply: r.Apply,
 	}
-	// Do not retry: the duration depends on the archive's size, and another node would start over.
+	// Mark the call as non-idempotent so that a slow attempt is not retried. Checking a large
+	// archive takes long, and another node would have to start over.
 	op := adminCall("start undo", kindNonIdempotent, opts)
 	op.dryRun = !r.Apply
 	reply, err := invokeCluster(ctx, c, op, pb.ClusterClient.StartUndo, req)

@@ -31,10 +31,10 @@ type Updated struct {
 	Context Context
 }
 
-// Update performs a read-modify-write. It reads the item, calls change to compute the new value,
-// and writes that value with the context of the read, replacing exactly the versions that change
-// saw. The callback can return a value, [ErrKeep] to leave the item unchanged, [ErrDelete] to
-// delete it, or any other error to abort the update.
+// Update performs a read-modify-write. It reads the item, calls the callback named change to
+// compute the new value, and writes that value with the context of the read, replacing exactly the
+// versions that change saw. The callback can return a value, [ErrKeep] to leave the item unchanged,
+// [ErrDelete] to delete it, or any other error to abort the update.
 //
 // If a [Resolver] is configured ([BucketResolver] or [WithResolver]), current has at most one
 // version. Otherwise change must handle siblings, for example by returning the error from
@@ -134,7 +134,8 @@ func (u *updateCall) readModifyWrite(ctx context.Context, f func(*Result) ([]byt
 	if err != nil || !updated.Written.Repeated || u.requestID.IsZero() {
 		return updated, err
 	}
-	// An earlier call already wrote the value, which may since have been replaced.
+	// An earlier call with the same request ID already performed the write. The item may have
+	// changed since then, so read it again for the result.
 	if current, err = u.read(ctx); err != nil {
 		return nil, err
 	}
@@ -175,7 +176,7 @@ func (u *updateCall) read(ctx context.Context) (*Result, error) {
 	return u.client.Get(ctx, u.bucket, u.key, u.opts...)
 }
 
-// write writes a value or tombstone that replaces the versions covered by seen.
+// write writes a value or tombstone that replaces the versions covered by the causal context seen.
 func (u *updateCall) write(
 	ctx context.Context, seen Context, value []byte, remove bool, id RequestID,
 ) (*Updated, error) {

@@ -18,11 +18,11 @@ const longPollTimeout = 30 * time.Second
 // replies up to this long before the call's deadline, so that the reply arrives in time.
 const longPollReplyMargin = 100 * time.Millisecond
 
-// WaitChange blocks until the current version of an item in a linearizable bucket has a different
-// dot than the argument known, and returns that version. It returns nil if the item was deleted or
-// has expired. Obtain known from [Written.Dot] or from the Dot of a [Version] that was read, or
-// pass the zero Dot to wait for an absent item to be created. Values larger than 64 KiB are
-// omitted, leaving the version's Value nil.
+// WaitChange blocks until an item in a linearizable bucket changes, and returns the new version.
+// The argument known identifies the version that the caller already has. It returns nil if the item
+// was deleted or has expired. Obtain known from [Written.Dot] or from the Dot of a [Version] that
+// was read, or pass the zero Dot to wait for an absent item to be created. Values larger than 64
+// KiB are omitted, leaving the version's Value nil.
 //
 // WaitChange returns as soon as the item changes, or when ctx is done. If the item changes several
 // times in quick succession, it may report only the last change. Waiting puts almost no load on the

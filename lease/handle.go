@@ -34,8 +34,9 @@ func newLeaseStore(c *client.Client, name string, opts []Option) (*leaseStore, e
 func (s *leaseStore) key() client.Key { return client.NewKey(s.name, "") }
 
 // writeUntilOutcomeKnown performs a write and repeats it with the same request ID until its outcome
-// is known, the ID is too old, or ctx is done. sent is the local time of the first attempt. The
-// write cannot have taken effect earlier, so it is safe to measure the lease's TTL from then.
+// is known, the ID is too old, or ctx is done. The result named sent is the local time of the first
+// attempt. The write cannot have taken effect earlier, so it is safe to measure the lease's TTL
+// from then.
 func writeUntilOutcomeKnown(
 	ctx context.Context, write func(...client.CallOption) (*client.Written, error), opts ...client.CallOption,
 ) (w *client.Written, sent time.Time, err error) {

@@ -21,7 +21,7 @@ type Held struct {
 
 	mu          sync.Mutex
 	info        Info        // lease state after the last successful write
-	expiryTimer *time.Timer // cancels ctx
+	expiryTimer *time.Timer // cancels ctx if the lease is not renewed in time
 	renewErr    error       // error of the last renewal
 }
 

@@ -29,7 +29,7 @@ type Info struct {
 	// It is set only by [Take] and [Renew].
 	Until time.Time
 
-	dot client.Dot // identifies the last write
+	dot client.Dot // version of the lease's item, for compare-and-set on renewal and release
 }
 
 // storedLease is the stored value of a lease. It is JSON so that operators can read it.

@@ -45,8 +45,9 @@ func (s *leaseStore) get(ctx context.Context) (*Info, error) {
 
 // checkBucketLinearizable returns an error if the bucket is known not to be linearizable. Nodes
 // reject lease writes to such a bucket, but reads succeed and would report ordinary items as
-// leases. The check calls ListBuckets and ignores its error. ListBuckets is not hedged and can
-// block on a paused node, so callers run the check only after finding a value that is not a lease.
+// leases. The check calls ListBuckets and ignores its error. Unlike Get, ListBuckets does not send
+// a hedged request and can stall on a paused node, so callers run the check only after finding a
+// value that is not a lease.
 func (s *leaseStore) checkBucketLinearizable(ctx context.Context) error {
 	buckets, _ := s.client.ListBuckets(ctx)
 	for _, b := range buckets {

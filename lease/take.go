@@ -67,7 +67,8 @@ func (s *leaseStore) acquire(ctx context.Context) (Info, error) {
 	}
 }
 
-// waitUntilFree blocks until the lease is free. known is the last write that the caller has seen.
+// waitUntilFree blocks until the lease is free. known identifies the latest version of the lease's
+// item that the caller has seen.
 func (s *leaseStore) waitUntilFree(ctx context.Context, known client.Dot) error {
 	for {
 		v, err := s.client.WaitChange(ctx, s.bucket, s.key(), known)

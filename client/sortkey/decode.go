@@ -15,7 +15,7 @@ var ErrMalformed = errors.New("malformed sort key")
 type Decoder struct {
 	key    []byte
 	offset int
-	mask   byte // 0xff while reading a descending element
+	mask   byte // XORed with each byte read; 0xff for a descending element, otherwise 0
 	err    error
 }
 

@@ -34,6 +34,7 @@ func Int(v int64) []byte { return Uint(uint64(v) ^ signBit) }
 // zero, and every NaN is encoded as 8 zero bytes and sorts first.
 func Float(v float64) []byte { return Uint(orderedBits(v)) }
 
+// orderedBits maps v to an integer such that the integers sort in the same order as the floats.
 func orderedBits(v float64) uint64 {
 	switch {
 	case math.IsNaN(v):

@@ -39,8 +39,8 @@ func (t *Table[T]) At(key client.Key) Item[T] { return Item[T]{table: t, key: ke
 
 func (t *Table[T]) at(key string) Item[T] { return t.At(client.NewKey(key, "")) }
 
-// Get returns an item's value and causal context. A [Table.Put] with client.WithContext(seen)
-// replaces exactly the versions that were read.
+// Get returns an item's value and causal context. The context is the result named seen. A
+// [Table.Put] with client.WithContext(seen) replaces exactly the versions that were read.
 //
 // If the item does not exist, the error matches [client.ErrNotFound] and seen is still valid for a
 // Put. If the value cannot be decoded, the error is a [*DecodeError]. Get supports the options of
@@ -68,9 +68,9 @@ func (t *Table[T]) Delete(ctx context.Context, key string, opts ...client.CallOp
 }
 
 // Update performs a read-modify-write, like [client.Client.Update], and supports the same options.
-// It passes the current value to change, or the zero T with found set to false if the item does not
-// exist. The callback can return a new value, [client.ErrKeep], [client.ErrDelete], or any other
-// error to abort the update.
+// It passes the current value to the callback named change, or the zero T with found set to false
+// if the item does not exist. The callback can return a new value, [client.ErrKeep],
+// [client.ErrDelete], or any other error to abort the update.
 //
 // Under the siblings conflict policy, change is called once, and [Table.Merge] combines its result
 // with any concurrent writes. Concurrent increments of a plain number can therefore be lost; see

@@ -71,7 +71,7 @@ func Parse(text string) (t Token, err error) {
 
 var errCorrupt = fmt.Errorf("%w: it is corrupt", ErrInvalid)
 
-// decode adds the contents of one token to t.
+// decode parses the text of one token, without its terminator, and merges the result into t.
 func (t *Token) decode(text string) error {
 	b, err := textEncoding.DecodeString(text)
 	end := len(b) - checksumSize

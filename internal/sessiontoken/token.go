@@ -24,19 +24,21 @@ const Capacity = 64
 // ErrInvalid indicates a token that is corrupt or belongs to another cluster.
 var ErrInvalid = errors.New("invalid session token")
 
-// Token is the state of a session. The zero value is a new session. Methods never modify the
+// Token records the item versions that a client session has written or read, so that its later
+// reads can reject stale replicas. The zero value is a new session. Methods never modify the
 // entries in place, so a copy of a Token is independent.
 //
 // Invariant: each version that the session has written or read meets one of three conditions. (1)
-// It is listed in entries. (2) Every state that reflects the listed versions reflects it too (see
-// reflectedIn). (3) Its timestamp is at most horizon, and a majority of the owners have received
-// it.
+// It is listed in entries. (2) It is implied by the listed versions: a replica that has them also
+// has this version, or one that replaced it. (3) Its timestamp is at most horizon, and a majority
+// of the owners have received it.
 type Token struct {
 	cluster uint32 // hash of the cluster ID; zero until Bind
 	// latest is the highest timestamp that the session has observed.
 	latest causal.HLC
-	// horizon is an upper bound on the timestamps of observed versions that the token cannot list:
-	// evicted entries and purged tombstones.
+	// horizon summarizes the versions that the session has observed but that are missing from
+	// entries, because they were evicted or are purged tombstones. None of those versions has a
+	// timestamp above horizon.
 	horizon causal.HLC
 	entries []entry // sorted by compareEntries
 }
@@ -52,12 +54,12 @@ func newItemID(key causal.ItemKey) itemID {
 	return itemID{key.Bucket, position&positionMask | hash&^positionMask}
 }
 
-// entry is a version that the session has observed.
+// entry identifies one version of an item that the client session has written or read.
 type entry struct {
 	item       itemID
 	dot        causal.Dot
 	request    uint64 // hash of the request ID; zero if the version has none
-	onMajority bool   // a majority of the owners hold the version or a successor
+	onMajority bool   // a majority of the owners hold this version or one that replaced it
 }
 
 func compareEntries(a, b entry) int {
@@ -72,8 +74,8 @@ func hashRequestID(id causal.RequestID) uint64 {
 	return murmur3.Sum64(id[:])
 }
 
-// reflectedIn reports whether state s contains e's version or a version that replaced it. The rules
-// are the same as in causal.Merge.
+// presentOrReplacedIn reports whether state s contains e's version or a version that replaced it.
+// The rules are the same as in causal.Merge.
 func (e entry) reflectedIn(p causal.Policy, s causal.State) bool {
 	sameRequest := func(id causal.RequestID) bool { return e.request != 0 && hashRequestID(id) == e.request }
 	return e.dot.HLC <= s.Floor || s.Has(e.dot) || slices.ContainsFunc(s.Versions, func(v causal.Version) bool {
@@ -115,24 +117,27 @@ type ObservedState struct {
 	OnMajority bool
 }
 
-// CoversHorizon reports whether c is recent enough for the versions that the session observed but
-// the token does not list. Those versions are on a majority of the owners and are no newer than
-// t.horizon. It therefore suffices that c comes from a majority, or that c's low watermark has
-// reached t.horizon.
+// CoversHorizon reports whether the item state c is recent enough to include the versions that the
+// session observed but the token does not list. Each such version has reached a majority of the
+// owners, and its timestamp is at most t.horizon. So c is recent enough if it was read from a
+// majority, or if its low watermark (State.Floor) has reached t.horizon.
 func (t *Token) CoversHorizon(c ObservedState) bool {
 	return c.FromMajority || c.State.Floor >= t.horizon
 }
 
-// Accepts reports whether c reflects every version of its item that the session has observed.
+// Accepts reports whether the item state c is recent enough to return to the session. For every
+// version of the item that the session has observed, c must contain that version or one that
+// replaced it.
 func (t *Token) Accepts(c ObservedState) bool {
 	item := newItemID(c.Item)
 	return t.CoversHorizon(c) && !slices.ContainsFunc(t.entries, func(e entry) bool {
 		if e.item != item || e.reflectedIn(c.Policy, c.State) {
 			return false
 		}
-		// c may have replaced e's version without showing it, because a frequently written item
-		// remembers only some of the request IDs that it replaced. In that case, accept c if the
-		// version reached a majority and c was read from a majority: the two majorities overlap.
+		// c has no trace of e's version. A newer version in c may still have replaced it, because a
+		// frequently written item forgets the request IDs of older writes. In that case, accept c
+		// if e's version reached a majority and c was read from a majority: at least one replica is
+		// in both majorities.
 		mayBeEvicted := slices.ContainsFunc(c.State.Versions, func(v causal.Version) bool {
 			return v.Dot.HLC > e.dot.HLC && v.Past.MayHaveEvictedIDs()
 		})
@@ -144,7 +149,8 @@ func (t *Token) Accepts(c ObservedState) bool {
 // which versions had expired.
 func (t *Token) RecordRead(c ObservedState, asOf causal.HLC) {
 	// The read may reflect a delete whose tombstone was purged, which leaves no version to list.
-	// Raise the horizon, so that later reads reject replicas that have not seen the delete.
+	// Raise t.horizon to the tombstone GC threshold (PurgeLevel), so that later reads reject
+	// replicas that have not seen the delete.
 	t.horizon = max(t.horizon, c.State.PurgeLevel)
 	for _, v := range c.State.Versions {
 		if v.Expired(asOf) {
@@ -159,7 +165,8 @@ func (t *Token) RecordRead(c ObservedState, asOf causal.HLC) {
 // also received the other versions in c.
 func (t *Token) RecordWrite(c ObservedState, v causal.Version) { t.record(c, []causal.Version{v}) }
 
-// record adds entries for versions, and removes the item's other entries if c reflects them.
+// record adds an entry for each of the given versions. It removes the item's other entries if state
+// c contains or has replaced their versions, because the new entries make them redundant.
 func (t *Token) record(c ObservedState, versions []causal.Version) {
 	item := newItemID(c.Item)
 	t.entries = slices.DeleteFunc(slices.Clone(t.entries), func(e entry) bool {
@@ -176,8 +183,8 @@ func (t *Token) record(c ObservedState, versions []causal.Version) {
 }
 
 // normalize sorts and deduplicates t.entries in place, so no other Token may share the slice. It
-// then evicts the oldest entries until the token fits Capacity, and raises the horizon to cover
-// them. An entry can be evicted only if a majority of the owners hold its version.
+// then evicts the oldest entries until the token fits Capacity, and raises t.horizon to the highest
+// evicted timestamp. An entry can be evicted only if a majority of the owners hold its version.
 func (t *Token) normalize() {
 	slices.SortFunc(t.entries, compareEntries)
 	unique := t.entries[:0]
@@ -199,8 +206,9 @@ func (t *Token) normalize() {
 	}
 }
 
-// CanList reports whether the token can list n versions of the item without exceeding Capacity. The
-// versions are assumed not to have reached a majority of the owners, so they cannot be evicted.
+// CanList reports whether the token has space for n versions of the item that have not yet reached
+// a majority of the owners. Entries for such versions cannot be evicted, so at most Capacity of
+// them fit.
 func (t *Token) CanList(key causal.ItemKey, n int) bool {
 	item, pinned := newItemID(key), 0
 	for _, e := range t.entries {
@@ -213,7 +221,8 @@ func (t *Token) CanList(key causal.ItemKey, n int) bool {
 
 // Watermarks provides the low watermarks of one node.
 type Watermarks interface {
-	// LowWatermark returns zero if the node has no watermark for the position.
+	// LowWatermark returns the bucket's low watermark for the partition that contains the given
+	// ring position, or zero if the node has none.
 	LowWatermark(bucket uint64, position ring.Token) causal.HLC
 }
 

@@ -27,8 +27,8 @@ const (
 	pingTimeout        = 5 * time.Second
 
 	maxHeaderListBytes = 16 << 10
-	// A link uses one stream. The higher limit lets a new stream start while the old one is
-	// closing.
+	// maxStreams limits the gRPC streams per connection. A peer uses only one, but a higher limit
+	// lets a new stream start while the old one is closing.
 	maxStreams = 8
 )
 

@@ -13,7 +13,7 @@ import (
 const (
 	// protocolVersion is the version of the internode protocol.
 	protocolVersion = 1
-	// maxNameBytes bounds the names in a Hello.
+	// maxNameBytes limits the cluster name and the node name in a handshake message.
 	maxNameBytes = 255
 	idBytes      = 16
 )
@@ -42,9 +42,10 @@ func (w *logPositionTracker) observe(o *Options, position uint64) {
 	}
 }
 
-// recordHello reports the clock offset and log position in a peer's handshake message to
-// Options.Clock and Options.LogPositions, and returns a tracker for the peer's log position. The
-// offset is the peer's wall clock minus the local time given in the at parameter.
+// recordHello processes a peer's handshake message. It reports the peer's clock offset to
+// Options.Clock, measured against at, the local time at which the peer is assumed to have sent h.
+// It passes the fields that detect disk rollbacks to Options.LogPositions. It returns a tracker for
+// the write-ahead log positions in the peer's later frames.
 func (o *Options) recordHello(h *pb.Hello, at time.Time) logPositionTracker {
 	id := NodeID(h.NodeId)
 	o.Clock.OnClockOffset(id, time.UnixMilli(h.WallMs).Sub(at))
@@ -52,14 +53,15 @@ func (o *Options) recordHello(h *pb.Hello, at time.Time) logPositionTracker {
 	return logPositionTracker{node: id, processID: h.Process}
 }
 
-// sameCluster reports whether both identities have the same cluster name, ID and incarnation, so
-// that a stream opened under one remains valid under the other.
+// sameCluster reports whether both identities have the same cluster name, ID and incarnation (which
+// changes when the cluster is recovered from a lost quorum). If so, a stream opened under one
+// remains valid under the other.
 func (id Identity) sameCluster(o Identity) bool {
 	return id.Cluster == o.Cluster && id.Incarnation == o.Incarnation && bytes.Equal(id.ClusterID, o.ClusterID)
 }
 
-// validateHello checks a peer's Hello against this identity. bootstrapping is true if either side
-// has no cluster ID yet, in which case only bootstrap requests are allowed.
+// validateHello checks a peer's handshake message against this node's identity. bootstrapping is
+// true if either side has no cluster ID yet, in which case only bootstrap requests are allowed.
 func (id Identity) validateHello(h *pb.Hello) (bootstrapping bool, refused *HelloRefusedError) {
 	refuse := func(reason, format string, args ...any) (bool, *HelloRefusedError) {
 		return false, &HelloRefusedError{Reason: reason, Message: fmt.Sprintf(format, args...)}

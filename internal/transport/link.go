@@ -25,10 +25,10 @@ type link struct {
 	pool *Pool
 	bulk bool
 
-	currentStream *stream // nil when no stream is open or connecting
-	addr          string  // address used by the last attempt
-	numFailures   int     // consecutive attempts that received no reply
-	retryAt       time.Time
+	currentStream *stream   // nil when no stream is open or connecting
+	addr          string    // address used by the last attempt
+	numFailures   int       // consecutive streams that ended without receiving a reply
+	retryAt       time.Time // end of the reconnect backoff
 	lastErr       error
 
 	counters linkCounters
@@ -38,8 +38,8 @@ type link struct {
 // the last error, unless the peer's address has changed. The caller must hold Pool.mu.
 func (l *link) getOrStartStream(peer Peer, self Identity) (*stream, error) {
 	if l.currentStream != nil {
-		// The handshake verifies the node ID, so an existing stream stays valid if the address
-		// changes.
+		// Keep the stream even if peer.Addr has changed, because its handshake proved that it
+		// reaches the right node. Replace it only if this node's cluster identity has changed.
 		if l.currentStream.self.sameCluster(self) {
 			return l.currentStream, nil
 		}

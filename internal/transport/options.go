@@ -61,7 +61,8 @@ type LogPositions interface {
 	// frames.
 	LocalPosition() uint64
 	// OnPeerPosition is called when a peer reports a write-ahead log position that differs from its
-	// previous one on the same stream. process identifies the peer's process.
+	// previous one on the same stream. process is the peer's Options.ProcessID, which changes when
+	// the peer restarts.
 	OnPeerPosition(node NodeID, process, position uint64)
 	// RecordedPeerLog returns the log position that this node last recorded for a peer. Each
 	// handshake sends this position back to the peer. If the peer's log ends before that position,
@@ -132,7 +133,8 @@ const (
 	// request or reply, leaves space for the frame's own fields.
 	MaxMessageBytes        = 128 << 20
 	maxRequestOrReplyBytes = MaxMessageBytes - 4<<10
-	// bulkThresholdBytes is the size at or above which a request always uses the bulk stream.
+	// bulkThresholdBytes is the size at or above which a request always uses the peer's separate
+	// connection for bulk traffic, so that it does not delay small requests.
 	bulkThresholdBytes = 256 << 10
 	// defaultTimeout is the deadline of a call whose context has none.
 	defaultTimeout = 10 * time.Second

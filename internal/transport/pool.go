@@ -24,7 +24,7 @@ type Pool struct {
 
 type linkKey struct {
 	id   NodeID
-	bulk bool
+	bulk bool // true for the bulk connection, false for the latency-sensitive one
 }
 
 // NewPool returns a pool without connections.
@@ -39,8 +39,9 @@ func NewPool(o Options) *Pool {
 
 // Call sends a request and blocks until the reply arrives or ctx is done. If ctx has no deadline, a
 // 10 s timeout applies. The remaining time is propagated to the peer. Requests of 256 KiB or more
-// use the bulk stream. req.Id and req.TimeoutUs are ignored. The caller must never modify the body
-// of req afterwards, even after Call returns, because the transport may still be sending it.
+// use the bulk stream, a separate connection for large messages. req.Id and req.TimeoutUs are
+// ignored. The caller must never modify the body of req afterwards, even after Call returns,
+// because the transport may still be sending it.
 //
 // The body of a successful reply matches the request type. The error is an *UnreachableError,
 // *ExpiredError, *OverloadError, *HelloRefusedError, *SizeError, *ClockError or *PeerError.

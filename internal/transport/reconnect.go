@@ -10,7 +10,7 @@ import (
 	"github.com/starling-db/starling/internal/workers"
 )
 
-// errReplaced closes a stream that has been replaced by a new one.
+// errStreamReplaced closes a stream that has been replaced by a new one.
 var errReplaced = errors.New("the connection was replaced by a new one")
 
 // errUntrusted closes a stream to a peer whose CA is no longer trusted.

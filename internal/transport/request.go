@@ -16,7 +16,7 @@ type Request struct {
 
 	deadline  time.Time // the caller's deadline, on the local monotonic clock
 	responder *responder
-	size      int
+	size      int // bytes counted against Limits.ServerBytes
 
 	mu      sync.Mutex
 	ctx     *workers.LazyContext // allocated by the first call to Context

@@ -25,19 +25,22 @@ type responder struct {
 	server *Server
 	opts   *Options
 	stream serverStream
-	bulk   bool
+	bulk   bool // true if the stream carries bulk traffic
 	from   Peer
 	hello  *pb.Hello          // the peer's handshake message
-	logPos logPositionTracker // accessed only by the reader
+	logPos logPositionTracker // the peer's WAL position; used only by the reader goroutine
 
 	ctx    context.Context
 	cancel context.CancelFunc
 
 	inFlight atomic.Int64
 
-	mu         sync.Mutex
-	replyQueue []queuedReply // bounded by the in-flight limit plus about two frames of rejections
-	replyBytes int           // size of the replies in replyQueue and in the frame being sent
+	mu sync.Mutex
+	// replyQueue holds the replies that wait to be sent. It is bounded: the in-flight limit caps
+	// the replies to admitted requests, and readLoop pauses while the queue is full, which caps the
+	// replies to rejected requests.
+	replyQueue []queuedReply
+	replyBytes int // size of the replies in replyQueue and in the frame being sent
 
 	wake     chan struct{} // signals the writer that replyQueue is non-empty
 	dequeued chan struct{} // signals the reader that replyQueue has shrunk
@@ -118,7 +121,7 @@ func (rs *responder) readLoop() error {
 	return errStopping
 }
 
-// handshake receives and validates the peer's Hello.
+// handshake receives and validates the peer's handshake message.
 func (rs *responder) handshake() error {
 	in := incomingFrame{maxBytes: maxHelloBytes}
 	if err := rs.stream.RecvMsg(&in); err != nil {

@@ -2,7 +2,7 @@ package transport
 
 import "sync/atomic"
 
-// linkCounters are cumulative over all streams of a link.
+// linkCounters holds the metrics of one connection to a peer. Reconnecting does not reset them.
 type linkCounters struct {
 	connects, overloads, frames, requests, bytesSent, bytesReceived atomic.Uint64
 }
@@ -60,7 +60,7 @@ type ServerStats struct {
 	// admitted, unanswered requests.
 	Streams, InFlight, Bytes int
 
-	// HellosRefused counts streams whose Hello was rejected.
+	// HellosRefused counts streams whose handshake message (Hello) was rejected.
 	HellosRefused uint64
 	// Requests counts all received requests.
 	Requests uint64

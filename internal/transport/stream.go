@@ -28,8 +28,8 @@ type stream struct {
 
 	ctx        context.Context
 	cancel     context.CancelCauseFunc
-	logPos     logPositionTracker           // accessed only by the reader
-	gotReply   bool                         // owned by the reader until it exits
+	logPos     logPositionTracker           // the peer's WAL position; used only by readLoop
+	gotReply   bool                         // true once a reply has arrived; owned by readLoop until it exits
 	tlsConn    atomic.Pointer[tlsconn.Conn] // set after the handshake
 	sentLogPos uint64                       // local WAL position last sent; accessed only by the writer
 
@@ -40,7 +40,7 @@ type stream struct {
 	outstandingBytes int              // size of all queued and in-flight calls
 	lastID           uint64
 	expiryTimer      *time.Timer
-	nextExpiry       time.Time // deadline that expiryTimer is set for, or zero
+	nextExpiry       time.Time // call deadline that expiryTimer is set for; zero if none
 
 	wake            chan struct{} // signals the writer that a call or an in-flight slot is available
 	handshakeResult chan error    // receives the handshake result; capacity 1
@@ -139,7 +139,7 @@ func (s *stream) connectAndServe() error {
 	return s.runReadWriteLoops(st)
 }
 
-// open starts the gRPC stream and exchanges Hellos, within connectTimeout.
+// open starts the gRPC stream and exchanges handshake messages, within connectTimeout.
 func (s *stream) open(conn *grpc.ClientConn) (clientStream, error) {
 	timer := time.AfterFunc(connectTimeout, func() {
 		s.cancel(fmt.Errorf("connection attempt timed out after %v", connectTimeout))
@@ -197,7 +197,9 @@ func (s *stream) handshake(conn *grpc.ClientConn) (clientStream, error) {
 		}
 	}
 	s.tlsConn.Store(tlsconn.FromContext(st.Context()))
-	s.logPos = s.opts.recordHello(h, sentAt.Add(receivedAt.Sub(sentAt)/2)) // assume a symmetric round trip
+	// To estimate the clock offset, assume that the peer read its clock halfway through the round
+	// trip.
+	s.logPos = s.opts.recordHello(h, sentAt.Add(receivedAt.Sub(sentAt)/2))
 	return st, nil
 }
 
@@ -225,7 +227,7 @@ func (s *stream) readLoop(st clientStream) error {
 				return errors.New("the peer closed the stream")
 			}
 			if refused := parseHelloRefusedError(err, s.peer); refused != nil {
-				return refused // one side's cluster has changed since the Hello
+				return refused // one node's cluster identity has changed since the handshake
 			}
 			return err
 		}

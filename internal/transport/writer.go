@@ -44,15 +44,15 @@ func (s *stream) writeLoop(st clientStream) error {
 const logPositionReportDelay = 50 * time.Millisecond
 
 // isWrite reports whether r asks the peer for a write that this node also records in its own
-// write-ahead log. CASPaxos vote requests count as writes, except that VOTE_KIND_UNSPECIFIED
-// denotes a read.
+// write-ahead log. CASPaxos prepare and accept requests count as writes. A CASPaxos read, which has
+// the kind VOTE_KIND_UNSPECIFIED, does not.
 func isWrite(r *pb.PeerRequest) bool {
 	return r.GetWrite() != nil || r.GetWriteBatch() != nil ||
 		r.GetVote().GetKind() != pb.VoteKind_VOTE_KIND_UNSPECIFIED
 }
 
-// reportLogPosition sends this node's log position if it has changed since the last frame. It uses
-// a ping because a frame must contain a request.
+// reportLogPosition sends this node's write-ahead log position to the peer if it has changed since
+// the last frame. It uses a ping because a frame must contain a request.
 func (s *stream) reportLogPosition() {
 	if s.opts.LogPositions.LocalPosition() == s.sentLogPos {
 		return

@@ -34,8 +34,9 @@ const (
 	// unloaded latency. The second condition allows for distant nodes, which have high latency even
 	// without queuing.
 	baselineFactor = 3
-	// Requests with the outcome Expired lower the limit only if less than 1/fastShareDivisor (a
-	// quarter) of the requests in the sampling window were fast.
+	// A request that outlasts permitTTL may be waiting for a hung peer, which is no sign of
+	// overload. Such requests lower the concurrency limit only if less than
+	// 1/minFastFractionDivisor (a quarter) of all requests in the sampling window were fast.
 	fastShareDivisor = 4
 	// maxSlowThreshold is the latency above which a request always counts as slow, however high the
 	// unloaded latency is. It is below permitTTL, so that a request can count as slow before its
@@ -43,10 +44,10 @@ const (
 	maxSlowThreshold = 4 * permitTTL / 5
 )
 
-// Controller computes a concurrency limit for short requests of similar cost. After each window it
-// raises the limit by an eighth if requests were fast, and cuts it by a quarter if more than half
-// were slow. While the load stays well below the limit, the limit is cut only if the server is
-// shedding, and raised only until it reaches Options.Initial.
+// Controller computes a concurrency limit for short requests of similar cost. After each sampling
+// window it raises the limit by an eighth if requests were fast, and cuts it by a quarter if more
+// than half were slow. While the load stays well below the limit, the limit is cut only if the
+// server is shedding, and raised only until it reaches Options.Initial.
 //
 // A Controller is not safe for concurrent use. All times must come from one monotonic clock.
 type Controller struct {
@@ -57,16 +58,17 @@ type Controller struct {
 	// most opts.Min requests are in flight, and the limit would allow more.
 	baseline time.Duration
 
-	// Statistics of the current window.
+	// Statistics of the current sampling window. The limit is adjusted at the end of each window.
 	windowStart  time.Time
-	peakInFlight int // maximum of inFlight
-	hitLimit     bool
-	numDone      int
-	numSlow      int
-	numShed      int
-	numExpired   int
-	// Samples for baseline: the number and total latency of requests that saw at most opts.Min
-	// requests in flight, both when they started and when they ended.
+	peakInFlight int  // maximum of inFlight
+	hitLimit     bool // true if TryAcquire rejected a request
+	numDone      int  // sampled requests, including the slow ones
+	numSlow      int  // slow requests, including the shed ones
+	numShed      int  // requests that the server rejected as overloaded
+	numExpired   int  // requests that outlasted permitTTL; not included in numDone
+	// baselineSamples and baselineTotal are the number and total latency of the window's requests
+	// that ran under low load: at most opts.Min requests were in flight at their start and at their
+	// end. Their mean estimates the unloaded latency.
 	baselineSamples int
 	baselineTotal   time.Duration
 }
@@ -151,8 +153,9 @@ func (c *Controller) maybeEndWindow(now time.Time) {
 
 func (c *Controller) adjustLimit() {
 	if c.baselineSamples > 0 {
-		// The baseline rises slowly, so that a period of high latency is not mistaken for normal.
-		// It drops immediately, which corrects a first measurement that was taken in such a period.
+		// Raise the estimate of the unloaded latency slowly, so that a temporary slowdown is not
+		// mistaken for normal. Lower it immediately, in case the first estimate was made during a
+		// slowdown.
 		if mean := c.baselineTotal / time.Duration(c.baselineSamples); c.baseline == 0 || mean < c.baseline {
 			c.baseline = mean
 		} else {

@@ -16,7 +16,7 @@ const (
 	maxWaiters = 4096
 	// Blocked Acquire calls (waiters) get permits in FIFO order. A waiter becomes stale after
 	// waiterStaleAfter, and newer waiters then go first. To avoid starvation, one in every
-	// grantsPerStaleGrant permits still goes to a stale waiter.
+	// staleWaiterGrantInterval permits still goes to a stale waiter.
 	waiterStaleAfter    = 100 * time.Millisecond
 	grantsPerStaleGrant = 4
 )
@@ -60,7 +60,7 @@ type waiter struct {
 // Permit represents one in-flight request. The holder must call End.
 type Permit struct {
 	l               *Limiter
-	inFlightAtStart int
+	inFlightAtStart int // requests in flight when the permit was issued, including this one
 	start           time.Time
 	// expiresAt uses the monotonic clock of package time, because the clock passed to NewLimiter
 	// may be wrong.
@@ -225,9 +225,10 @@ func (p *Permit) endLocked(outcome Outcome) {
 
 // nextWaiter returns the index of the waiter to serve next. The caller must hold l.mu.
 //
-// It normally picks the oldest waiter that is not stale (see waiterStaleAfter). If all waiters are
-// stale, it picks the newest stale waiter, which has the most time left. It also does so
-// periodically, so that stale waiters do not starve under slight overload.
+// A waiter is stale if it has waited longer than waiterStaleAfter. nextWaiter normally picks the
+// oldest waiter that is not stale. It picks the newest stale waiter, which has the most time left,
+// in two cases: if all waiters are stale, and periodically so that stale waiters do not starve
+// under slight overload.
 func (l *Limiter) nextWaiter(now time.Time) int {
 	l.numGrants++
 	i, _ := slices.BinarySearchFunc(l.waiters, now.Add(-waiterStaleAfter), func(w *waiter, at time.Time) int {

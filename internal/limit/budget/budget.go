@@ -1,7 +1,7 @@
 // Package budget rate-limits a node's background work: anti-entropy, watermark rounds, range
 // streaming, hinted handoff, scrubbing and tombstone GC. Jobs wait on the node's Budget before each
-// step. The Budget combines the configured rates with a feedback throttle that slows background
-// work when the p99 latency of client requests rises.
+// unit of work. The Budget combines the configured rates with a feedback throttle that slows
+// background work when the p99 latency of client requests rises.
 package budget
 
 import (
@@ -38,8 +38,10 @@ type Budget struct {
 	Repair, Hints, Scrub ByteLimiter
 	Stream               *StreamLimiter
 
-	sessionSem     chan struct{} // held while an anti-entropy session runs
-	throttledNanos atomic.Int64  // total time that sessions waited in Yield
+	// antiEntropySem is held while this node runs an anti-entropy session (a comparison of its
+	// replicas with a peer's), so that only one runs at a time.
+	sessionSem     chan struct{}
+	throttledNanos atomic.Int64 // total time that anti-entropy waited in SessionSlot.Yield
 
 	latencyCounts [numLatencyBuckets]atomic.Uint32 // client latency histogram since the last tick
 	// repairRan is set if repair work ran, for this node or a peer, since the last call to tick.
@@ -49,15 +51,16 @@ type Budget struct {
 	// recentRequests is the number of client requests in the last tickInterval.
 	clientsSlow    atomic.Bool
 	recentRequests atomic.Int64
-	// adaptiveLimiter enforces the repair rate that throttle derives from client latency. While
-	// that rate is at its maximum, adaptiveLimiter is unlimited, because each job already enforces
-	// its configured rate.
+	// adaptiveLimiter slows repair down to throttle.rate, which is derived from client latency.
+	// While throttle.rate is at its maximum, adaptiveLimiter is unlimited, because each job's own
+	// limiter already enforces the configured rate.
 	adaptiveLimiter ByteLimiter
 
 	mu       sync.Mutex
 	throttle throttle
-	// These fields accumulate the next client latency sample for throttle: a histogram, the number
-	// of ticks so far, and whether repair ran during those ticks.
+	// Client latencies are accumulated over one or more ticks (see tickInterval) into a sample,
+	// which then adjusts the throttle. These fields hold the unfinished sample: its latency
+	// histogram, its age in ticks, and whether repair ran during it.
 	sampleCounts      [numLatencyBuckets]uint32
 	sampleAgeTicks    int
 	repairRanInSample bool
@@ -150,9 +153,10 @@ func (t *SessionSlot) Release() {
 	}
 }
 
-// Yield releases the slot, waits until the latency throttle admits cost bytes, and reacquires the
-// slot. A background anti-entropy session calls Yield before each step, with the size of its
-// previous step as cost. Releasing the slot lets an on-demand session run during the wait.
+// Yield pauses a background anti-entropy session to protect client latency. The session calls it
+// between units of work, passing the cost of the previous unit in bytes. Yield releases the slot,
+// waits until the repair rate allows that many bytes, and reacquires the slot. Releasing the slot
+// lets an on-demand session run during the wait.
 func (t *SessionSlot) Yield(ctx context.Context, cost int) error {
 	t.Release()
 	began := t.b.settings.Now()
@@ -164,10 +168,12 @@ func (t *SessionSlot) Yield(ctx context.Context, cost int) error {
 	return t.acquire(ctx)
 }
 
-// ThrottledTime returns the total time that sessions have waited for the throttle in Yield.
+// ThrottledTime returns the total time that [SessionSlot.Yield] has paused anti-entropy to protect
+// client latency.
 func (b *Budget) ThrottledTime() time.Duration { return time.Duration(b.throttledNanos.Load()) }
 
-// WaitForThrottle blocks until the latency throttle admits cost bytes or ctx is done.
+// WaitForThrottle blocks until the current repair rate, which drops when client latency rises,
+// allows cost more bytes of work. It returns early if ctx is done.
 func (b *Budget) WaitForThrottle(ctx context.Context, cost int) error {
 	b.repairRan.Store(true)
 	// Budget.tick may clear repairRan during the wait. Set it again on return, so that the work

@@ -11,8 +11,8 @@ import (
 )
 
 const (
-	// Client latency is collected every tickInterval. A sample is complete after
-	// targetSampleRequests requests or maxSampleTicks ticks.
+	// Client latency is collected every tickInterval. The repair rate is adjusted once the
+	// collected sample has targetSampleRequests requests or spans maxSampleTicks ticks.
 	tickInterval         = time.Second
 	targetSampleRequests = 50
 	maxSampleTicks       = 5

@@ -14,20 +14,20 @@ import (
 // before the throttle could react.
 //
 // StreamLimiter limits both the bytes received and the requests sent to source nodes. A byte limit
-// alone is not enough: two nodes that already share most items read a lot but send little. The cost
-// of a request is measured in steps, where one step is one Merkle hash comparison.
+// alone is not enough: two nodes that already share most items read a lot but send little. Requests
+// are weighted by cost, where a Merkle hash comparison costs one unit.
 const (
 	initialByteRate        = 1 << 20 // bytes per second
-	initialRequestCostRate = 8       // steps per second
+	initialRequestCostRate = 8       // request cost units per second
 	rampInterval           = 10 * time.Second
 	maxDoublings           = 21
-	// CompareRequestCost and PageRequestCost are the values for the steps argument of
-	// StreamLimiter.WaitForRequest. Fetching a page of items costs twice as much as comparing
-	// hashes, because the source must read the page and the receiver must merge it.
+	// CompareRequestCost and PageRequestCost are the relative costs of the two kinds of streaming
+	// request; see StreamLimiter.WaitForRequest. Fetching a page of items costs twice as much as
+	// comparing hashes, because the source must read the page and the receiver must merge it.
 	CompareRequestCost = 1
 	PageRequestCost    = 2
-	// sourceClientsTTL is how long a source's report of active clients remains valid. A source node
-	// re-evaluates its client load about that often.
+	// When a node that this node streams from reports that it is serving clients, the report
+	// remains valid for sourceLoadReportTTL. Nodes re-evaluate their client load about that often.
 	sourceClientsTTL = 2 * time.Second
 )
 
@@ -42,8 +42,8 @@ type StreamLimiter struct {
 	mu        sync.Mutex
 	slowStart slowStart
 	lastUsed  time.Time // time of the last call to updateRatesLocked
-	// sourceReplied is set once any source has replied. lastSourceClientsTime is when a source last
-	// reported active clients.
+	// sourceReplied is set once any source has replied. sourceLastHadClientsAt is when a source
+	// last reported active clients.
 	sourceReplied         bool
 	lastSourceClientsTime time.Time
 }
@@ -53,10 +53,10 @@ type StreamLimiter struct {
 type slowStart struct {
 	doublings     int
 	intervalStart time.Time
-	// numReports counts the client load reports in the current interval. numSlowReports counts the
-	// reports of high latency among them. A single report is too noisy to act on. Its p99 may be
-	// based on only 50 requests, so one outlier makes it slow, and with several nodes some node
-	// nearly always has an outlier.
+	// This node and the source nodes report whether their clients' latency is too high. numReports
+	// counts the reports in the current interval, and numSlowReports counts the reports of high
+	// latency. A single report is too noisy to act on: its p99 may be based on only 50 requests, so
+	// one outlier is enough, and among several nodes there is nearly always one outlier.
 	numReports, numSlowReports int
 }
 
@@ -95,9 +95,9 @@ func (p *StreamLimiter) Begin() {
 	}
 }
 
-// WaitForRequest blocks until the next request may be sent to a source node. steps is
-// CompareRequestCost or PageRequestCost, depending on the request. cost is the size in bytes of the
-// previous page, which is charged to the latency throttle.
+// WaitForRequest blocks until the next request may be sent to a source node. steps is the weight of
+// that request: CompareRequestCost or PageRequestCost. cost is the size in bytes of the previously
+// fetched page of items, which is charged to [Budget.WaitForThrottle].
 func (p *StreamLimiter) WaitForRequest(ctx context.Context, steps, cost int) error {
 	p.UpdateRates()
 	if err := p.requestLimiter.WaitN(ctx, steps); err != nil || p.b.settings.StreamRate == 0 {

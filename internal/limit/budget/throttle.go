@@ -12,8 +12,8 @@ import "time"
 type throttle struct {
 	maxRate     float64 // bytes per second
 	maxSlowdown float64 // allowed latency as a multiple of baseline; 0 disables the throttle
-	// baseline is the usual p99 latency, or 0 if unknown. hasIdleSample is set once a sample was
-	// taken with repair idle.
+	// baseline is the usual p99 latency, or 0 if unknown. hasIdleSample is true once client latency
+	// has been measured while no repair was running.
 	baseline      time.Duration
 	hasIdleSample bool
 	rate          float64 // current limit in bytes per second
@@ -86,8 +86,9 @@ func (t *throttle) updateBaseline(s sample) {
 }
 
 // isSlow reports whether p99 is too high. The threshold is halfway between the baseline and the
-// maximum allowed latency. The margin is needed because the throttle makes latency oscillate around
-// the threshold, so many samples exceed it.
+// maximum allowed latency. The throttle speeds repair up until latency crosses the threshold and
+// then slows it down, so latency often overshoots. The lower threshold leaves a margin for that
+// overshoot.
 func (t *throttle) isSlow(p99 time.Duration) bool {
 	return t.baseline > 0 && p99 > negligibleLatency && float64(p99) > (1+t.maxSlowdown)/2*float64(t.baseline)
 }

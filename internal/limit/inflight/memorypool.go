@@ -13,10 +13,11 @@ import (
 type MemoryPool struct {
 	capacity int64
 	sem      *semaphore.Weighted
-	// turnstile lets only one new request at a time wait for sem, which keeps sem's queue short. A
-	// request that enlarges an existing reservation bypasses the turnstile. Such a request gives up
-	// its reservation while it waits, but its data stays in memory. If these requests had to wait
-	// behind all new requests, their unaccounted memory could grow without bound.
+	// turnstile gives priority to requests that enlarge an existing reservation. New requests must
+	// hold turnstile while they wait for sem, so at most one of them is in sem's queue. A growing
+	// request skips turnstile. It needs priority because it gives up its reservation while it
+	// waits, although its data stays in memory. If growing requests waited behind all new requests,
+	// that unaccounted memory could grow without bound.
 	turnstile *semaphore.Weighted
 }
 

@@ -14,9 +14,9 @@ type UserLimiter struct {
 	// stripes holds the in-flight counts, indexed by a hash of the user name. Users whose names
 	// collide share a limit. The seed is random, so collisions differ between nodes.
 	stripes [numStripes]stripe
-	// lastContentionNanos is when users last competed for capacity, in Unix nanoseconds. The sign
-	// of contention is that the node rejects a request although its user holds less than half of
-	// the concurrency limit.
+	// lastContentionNanos is when users last competed for capacity, in Unix nanoseconds. It is
+	// updated when the overloaded node rejects a request from a user who holds less than half of
+	// the concurrency limit, which means that other users hold the rest.
 	lastContentionNanos atomic.Int64
 }
 
@@ -27,6 +27,7 @@ const (
 	contentionWindow = 10 * time.Second
 )
 
+// stripe counts, by request kind, the in-flight requests of the users whose names hash to it.
 type stripe struct {
 	inFlight [numKinds]atomic.Int64
 	_        [64 - 8*numKinds]byte // pad to a cache line to avoid false sharing
@@ -42,8 +43,8 @@ const (
 	Short Kind = iota
 	Long
 	Streaming
-	ChangeFeed // change feeds
-	WaitChange // WaitChange calls
+	ChangeFeed // a stream of a bucket's changes
+	WaitChange // a long poll that waits for one item to change
 	numKinds
 )
 

@@ -42,14 +42,16 @@ const (
 // it. A byte limit alone does not bound memory, because an empty request takes two bytes on the
 // wire but about a hundred in memory.
 type Incoming interface {
-	// Receive decodes a frame. It must not keep b, except through wire.Unmarshal. An error ends the stream.
+	// Receive decodes a frame. It must not retain b, which may be reused. Passing b to
+	// wire.Unmarshal is safe, because that aliases only buffers that are too large to be reused. An
+	// error ends the stream.
 	Receive(b []byte) error
 }
 
 // SizedMessage wraps an outgoing message and records its encoded size.
 type SizedMessage struct {
 	Message proto.Message
-	Size    int // set when it is sent
+	Size    int // encoded size in bytes, set by Codec.Marshal
 }
 
 // RawMessage is a received message that is not yet decoded, so that the receiver can check its size
@@ -97,7 +99,7 @@ func (releaseCallback) Get(length int) *[]byte { b := make([]byte, length); retu
 func (f releaseCallback) Put(*[]byte) { f() }
 
 // Codec extends gRPC's protobuf codec with support for Incoming, *RawMessage, *SizedMessage and
-// *TrackedMessage. It uses package wire for frames.
+// *TrackedMessage. It encodes internode frames and KV.Session replies with the faster package wire.
 type Codec struct{ encoding.CodecV2 }
 
 // NewCodec returns the codec.

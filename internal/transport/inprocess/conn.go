@@ -76,7 +76,8 @@ func (c *Conn) Invoke(ctx context.Context, method string, request, reply any, op
 	if err != nil {
 		return toStatus(err)
 	}
-	// A large response holds memory quota until it is released.
+	// A large response counts against the node's memory quota. Pass that reservation to the
+	// caller's Scope, or release it on return if there is no Scope.
 	if large, ok := resp.(*frames.TrackedMessage); ok {
 		defer scope.hold(large)
 		resp = large.Message
@@ -105,8 +106,8 @@ func decodeRequest(dst any, request proto.Message) error {
 
 var localAddr net.Addr = &net.UnixAddr{Net: "inprocess", Name: "this process"}
 
-// reportPeer implements the grpc.Peer option. Without a peer, the client would conclude that a
-// failed write was never sent.
+// reportPeer implements the grpc.Peer option. If the peer address were left unset, the Starling
+// client would conclude that a failed write was never sent.
 func reportPeer(opts []grpc.CallOption) {
 	for _, opt := range opts {
 		if p, ok := opt.(grpc.PeerCallOption); ok {

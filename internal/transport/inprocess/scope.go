@@ -10,8 +10,8 @@ import (
 	"github.com/starling-db/starling/internal/transport/frames"
 )
 
-// Scope keeps the memory quota of large unary replies until the caller has finished using them.
-// Without a Scope, the quota is released when the call returns.
+// Scope keeps large unary replies counted against the node's memory quota until the caller has
+// finished using them. Without a Scope, the quota is released when the call returns.
 //
 // Once a Scope holds the quota of one reply, further unary calls in the Scope fail with
 // ResourceExhausted and have no effect. This keeps a caller from accumulating large replies, and
@@ -33,7 +33,7 @@ func WithScope(ctx context.Context) (context.Context, *Scope) {
 	return context.WithValue(ctx, scopeKey{}, s), s
 }
 
-// Release releases the quotas that s holds.
+// Release frees the memory quota of the replies that were received in s.
 func (s *Scope) Release() {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -43,7 +43,8 @@ func (s *Scope) Release() {
 	s.held = nil
 }
 
-// hold takes over the quota of reply. A nil Scope releases it immediately.
+// hold keeps reply's memory quota reserved until Release is called. If s is nil, it frees the quota
+// immediately.
 func (s *Scope) hold(reply *frames.TrackedMessage) {
 	if s == nil {
 		reply.OnRelease()

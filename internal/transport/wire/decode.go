@@ -105,6 +105,7 @@ func decodeRequest(b []byte) (m *pb.PeerRequest) {
 	return m
 }
 
+// decodeItemAddress decodes field 1 into m and returns m, or nil if the field is absent.
 func decodeItem(r *reader, m *pb.ItemAddress) *pb.ItemAddress {
 	if !r.consumeTag(1, lengthDelimited) {
 		return nil

@@ -2,6 +2,8 @@ package wire
 
 import pb "github.com/starling-db/starling/proto/starling/v1"
 
+// decodeSessionRequest decodes a get, a put or a client-coordinated read (pb.OwnRequest) from a
+// KV.Session stream. It returns nil if the caller must fall back to proto.Unmarshal.
 func decodeSessionRequest(b []byte) (m *pb.SessionRequest) {
 	r := reader{b: b}
 	var id, timeout uint64
@@ -19,7 +21,7 @@ func decodeSessionRequest(b []byte) (m *pb.SessionRequest) {
 		in, get := r.cloneNested(), &alloc.get
 		in.stringField(1, &get.Bucket)
 		get.Key = decodeKey(&in, &alloc.key)
-		get.Options = decodeStandard(&in, 3, &alloc.options) // usually empty
+		get.Options = decodeStandard(&in, 3, &alloc.options) // usually empty, so it needs no fast path
 		r.endNested(&in)
 		m, alloc.m.Body, alloc.body.Get = &alloc.m, &alloc.body, get
 	case r.consumeTag(4, lengthDelimited):
@@ -45,7 +47,7 @@ func decodeSessionRequest(b []byte) (m *pb.SessionRequest) {
 		var alloc struct {
 			m    pb.SessionRequest
 			body pb.SessionRequest_Own
-			own  pb.OwnRequest
+			own  pb.OwnRequest // a client-coordinated read
 			key  pb.ItemKey
 			r    pb.Consistency
 		}
@@ -83,6 +85,8 @@ func decodeKey(r *reader, m *pb.ItemKey) *pb.ItemKey {
 	return m
 }
 
+// decodeSessionReply decodes the reply to a get, a put or a client-coordinated read (pb.OwnReply).
+// It returns nil if the caller must fall back to proto.Unmarshal.
 func decodeSessionReply(b []byte) (m *pb.SessionReply) {
 	r := reader{b: b}
 	var id uint64
@@ -120,7 +124,7 @@ func decodeSessionReply(b []byte) (m *pb.SessionReply) {
 		var alloc struct {
 			m    pb.SessionReply
 			body pb.SessionReply_Own
-			own  pb.OwnReply
+			own  pb.OwnReply // the reply to a client-coordinated read
 			item pb.GetResponse
 		}
 		in, own := r.cloneNested(), &alloc.own

@@ -89,6 +89,8 @@ func (w *writer) put(m *pb.PutRequest) {
 	w.stringField(1, m.Bucket)
 }
 
+// encodeDirectRead encodes the request that a client sends to one owner in a client-coordinated
+// read.
 func (w *writer) ownRequest(m *pb.OwnRequest) {
 	if m == nil {
 		return

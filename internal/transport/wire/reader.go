@@ -112,8 +112,8 @@ func (r *reader) stringField(num byte, v *string) {
 	}
 }
 
-// cloneNested returns a reader over a copy of a nested message. The decoded fields alias that copy. A
-// large message is not copied; see Unmarshal.
+// cloneNested returns a reader over a copy of a nested message. The decoded fields alias that copy.
+// A message larger than MaxCopiedBytes is not copied, so its fields alias the input.
 func (r *reader) cloneNested() reader {
 	b := r.readBytes()
 	if len(b) <= MaxCopiedBytes {

@@ -6,8 +6,9 @@ import (
 	pb "github.com/starling-db/starling/proto/starling/v1"
 )
 
-// voteTag is the protobuf tag of the CASPaxos vote (field 100) in PeerRequest and PeerReply. It is
-// 100<<3|lengthDelimited, encoded as a two-byte varint.
+// voteTag is the protobuf tag of field 100 in PeerRequest and PeerReply, which holds a CASPaxos
+// request (read, prepare or accept) or its reply. It is 100<<3|lengthDelimited, encoded as a
+// two-byte varint.
 var voteTag = []byte{100<<3&0x7f | lengthDelimited | 0x80, 100 >> 4}
 
 // consumeVoteTag is like consumeTag for the two-byte voteTag.
@@ -16,6 +17,7 @@ func (r *reader) consumeVoteTag() (found bool) {
 	return found
 }
 
+// decodeVote decodes a CASPaxos request: a read, prepare or accept.
 func decodeVote(r *reader) *pb.PeerRequest {
 	var alloc struct {
 		m      pb.PeerRequest
@@ -47,7 +49,7 @@ func decodeVoteReply(r *reader) *pb.PeerReply {
 	v.Promised = decodeBallot(&in, 2, &alloc.promised)
 	in.boolField(3, &v.Late)
 	in.bytesField(4, &v.State)
-	v.State = bytes.Clone(v.State) // most replies carry no state
+	v.State = bytes.Clone(v.State) // copy only the item state, which most replies lack
 	r.endNested(&in)
 	alloc.m.Body, alloc.body.Vote = &alloc.body, v
 	return &alloc.m

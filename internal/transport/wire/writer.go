@@ -14,16 +14,17 @@ import (
 // sizing pass). Zero-valued fields are omitted.
 type writer struct {
 	b []byte // output buffer of the exact size; nil when sizing
-	// pos is the message offset of the bytes written last, and decreases with each write. The
-	// sizing pass starts at 0, so -pos is then the size so far.
+	// pos is the offset in the encoded message at which the output so far begins. It decreases with
+	// each write. When only computing the size, pos starts at 0, so -pos is the size so far.
 	pos int
 	err error
 
-	// If borrow is set, large bytes fields are referenced from parts instead of being copied into
-	// b. See EncodeParts.
+	// If borrow is set, a bytes field larger than MaxCopiedBytes is borrowed: the field's own slice
+	// is added to parts instead of being copied into b. See EncodeParts.
 	borrow bool
-	// borrowedBytes is the total size of the borrowed fields that are still to be written, so
-	// pos-borrowedBytes is an index into b. In the sizing pass, it counts down from 0 like pos.
+	// borrowedBytes is the total size of the borrowed fields that come before pos in the message.
+	// Those fields take no space in b, so offset pos corresponds to b[pos-borrowedBytes]. When only
+	// computing the size, borrowedBytes counts down from 0, like pos.
 	borrowedBytes int
 	// parts holds the finished slices of the output in reverse order.
 	parts [][]byte
@@ -32,7 +33,8 @@ type writer struct {
 // MaxCopiedBytes is the size above which EncodeParts and Unmarshal alias data instead of copying it.
 const MaxCopiedBytes = 1 << 20
 
-// written returns the part of b from the current position on.
+// written returns the tail of w.b that starts at w.pos. To prepend n bytes, a caller lowers w.pos
+// by n and fills the start of this slice.
 func (w *writer) written() []byte { return w.b[w.pos-w.borrowedBytes:] }
 
 func (w *writer) varintField(num byte, v uint64) {
