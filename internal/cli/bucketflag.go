@@ -80,9 +80,10 @@ func (b *bucketFlagValue) checkGivenOnce(cmd *cobra.Command, args []string) erro
 		return fmt.Errorf("--bucket is given twice (%q and %q), but the command accepts only one bucket",
 			b.previousName, b.name)
 	}
-	// The number of arguments normally reveals an extra BUCKET argument, but not if that number is
-	// variable: with --index, or in "index create". If "index create" correctly omits BUCKET, its
-	// second argument is a field, which starts with a slash.
+	// With --bucket, a command takes one argument fewer than its usage line shows, so a full count
+	// means that BUCKET was given too. Two commands take any number of arguments and are exempt:
+	// "query --index", and "index create" if its second argument is a FIELD (which starts with a
+	// slash), as in "index create -b users by-email /email".
 	variadic := cmd.Flags().Changed("index") ||
 		strings.HasSuffix(cmd.Use, "FIELD...") && len(args) > 1 && strings.HasPrefix(args[1], "/")
 	if _, maxArgs := declaredArguments(cmd); b.name != "" && !variadic && len(args) >= maxArgs {

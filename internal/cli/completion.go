@@ -133,7 +133,9 @@ func addCompletion(env *cmdenv.Env, root *cobra.Command) {
 	addFlags := func(cmd *cobra.Command) {
 		cmd.LocalFlags().VisitAll(func(f *pflag.Flag) {
 			if complete, ok := flags[f.Name]; ok {
-				_ = cmd.RegisterFlagCompletionFunc(f.Name, complete) // fails only if f is unknown or already has one
+				// Registration fails only if the flag is unknown or already has a completion
+				// function.
+				_ = cmd.RegisterFlagCompletionFunc(f.Name, complete)
 			}
 		})
 	}

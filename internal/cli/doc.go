@@ -22,7 +22,7 @@
 //
 // They build on three shared packages: cmdenv (streams, global flags, connections and exit codes),
 // cmdflag (flag types) and render (tables and JSON). Command packages do not import each other,
-// except for devcmd, which uses servercmd and backupcmd.
+// except that devcmd uses servercmd and backupcmd, and kubecmd uses clustercmd.
 //
 // Tests that run command lines are in this package, so that only one test binary starts clusters.
 // The other packages have unit tests only. A new command or flag needs an entry in

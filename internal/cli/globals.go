@@ -43,9 +43,9 @@ var globalFlagsByLocalCommand = map[string][]string{
 	"kubernetes controller": nil,
 }
 
-// unsupportedFormats lists the output formats that a command cannot produce. A command that prints
-// nothing or one bare value accepts every format, because -o json still makes it print errors as
-// JSON.
+// unsupportedFormats maps a command to the --output formats that it rejects. Commands that print
+// nothing or one bare value are not listed: -o json is still useful for them, because it formats
+// their errors as JSON.
 var unsupportedFormats = map[string][]cmdenv.Format{
 	"completion":      {cmdenv.JSON},
 	"dev":             {cmdenv.JSON, cmdenv.Raw},
@@ -61,12 +61,13 @@ var unsupportedFormats = map[string][]cmdenv.Format{
 	"hints":           {cmdenv.Raw},
 	"lease renew":     {cmdenv.Raw},
 	"lease show":      {cmdenv.Raw},
-	"repair":          {cmdenv.Raw}, // except with --detach, which prints only the task's ID
-	"task list":       {cmdenv.Raw},
-	"task show":       {cmdenv.Raw},
-	"task wait":       {cmdenv.Raw},
-	"txn get":         {cmdenv.Raw},
-	"verify":          {cmdenv.Raw},
+	// "repair --detach" does accept -o raw, because it prints only the task's ID.
+	"repair":    {cmdenv.Raw},
+	"task list": {cmdenv.Raw},
+	"task show": {cmdenv.Raw},
+	"task wait": {cmdenv.Raw},
+	"txn get":   {cmdenv.Raw},
+	"verify":    {cmdenv.Raw},
 
 	"kubernetes": {cmdenv.JSON, cmdenv.Raw},
 }

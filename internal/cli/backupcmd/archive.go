@@ -17,7 +17,7 @@ import (
 	"github.com/starling-db/starling/internal/timespan"
 )
 
-// locationHelp describes the LOCATION argument.
+// locationHelp is the help text for the LOCATION argument, the address of a backup archive.
 const locationHelp = `LOCATION is a directory, file:///DIRECTORY or s3://BUCKET/PREFIX. For an object store other than
 Amazon S3, append ?endpoint=https://HOST:PORT.`
 

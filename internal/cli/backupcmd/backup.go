@@ -74,6 +74,8 @@ you enable backup again later, buckets cannot be restored to a time when backup 
 	}
 }
 
+// setArchiving turns continuous backup on or off. On success it prints message, or the new setting
+// with -o json.
 func setArchiving(ctx context.Context, env *cmdenv.Env, c *client.Client, on bool, message string) error {
 	if err := c.SetArchiving(ctx, on); err != nil {
 		return err

@@ -163,8 +163,8 @@ func drillSummary(d client.Drill) string {
 	return text
 }
 
-// showObjectives prints each bucket's recovery point and recovery time objectives (RPO and RTO)
-// next to the measured values.
+// showRecoveryObjectives prints each bucket's recovery point and recovery time objectives (RPO and
+// RTO) next to the measured values.
 func showObjectives(env *cmdenv.Env, objectives []client.RecoveryWish) {
 	if len(objectives) == 0 {
 		return

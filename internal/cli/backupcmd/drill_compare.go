@@ -45,10 +45,13 @@ func (d *restoreDrill) comparePage(ctx context.Context, items []client.Item) err
 	return d.recheckMismatches(ctx, mismatched)
 }
 
-// recheckMismatches rereads the original items that did not match their restored copies, to rule
-// out false mismatches: a version can expire after the scan and before its copy is read. A copy
-// never expires before its original, so in that case the original has expired too, and the item is
-// counted as changed rather than different.
+// recheckMismatches rereads the original items that did not match their restored copies. It counts
+// an item as Different only if the original is still as it was when it was scanned, and otherwise
+// as Changed.
+//
+// This rules out a false mismatch: a version with a TTL can expire after the original was scanned
+// but before the copy was read. A copy never expires before its original, so the reread then shows
+// that the original has expired too.
 func (d *restoreDrill) recheckMismatches(ctx context.Context, mismatched []client.Item) error {
 	sameWrite := func(a, b client.Version) bool { return a.Dot == b.Dot && a.Touched.Equal(b.Touched) }
 	for i, current := range d.c.BatchGet(ctx, d.report.Bucket, itemKeys(mismatched)) {
@@ -75,8 +78,8 @@ func itemKeys(items []client.Item) []client.Key {
 	return keys
 }
 
-// compareMarkers looks up the drill's two test items (see writeMarkers) in the restored bucket. The
-// item that was deleted must be absent, and the other must exist.
+// checkRestoredMarkerItems looks up the drill's two test items (see writeMarkerItems) in the restored
+// bucket. The item that was deleted must be absent, and the other must exist.
 func (d *restoreDrill) compareMarkers(ctx context.Context) error {
 	found := d.c.BatchGet(ctx, d.tempBucket, d.markerKeys[:])
 	for _, f := range found {

@@ -84,9 +84,11 @@ type failoverDrill struct {
 	env       *cmdenv.Env
 	c         *client.Client
 	startTime time.Time
-	bucket    string
-	problems  []string
-	report    client.FailoverDrill
+	// bucket is the name of the temporary bucket that receives the drill's test traffic.
+	bucket string
+	// problems describes each failed check. The drill passes if there are none.
+	problems []string
+	report   client.FailoverDrill
 }
 
 func (d *failoverDrill) run(ctx context.Context) (err error) {

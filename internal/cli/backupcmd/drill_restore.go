@@ -27,16 +27,18 @@ const (
 	restorableNoticeDelay = 10 * time.Second
 	// restorableTimeout is how long a drill waits for a write to become restorable.
 	restorableTimeout = 10 * time.Minute
-	// restoreTimeout is how long a drill waits for a restore while a node is reporting a problem.
-	// If the recovery time objective (RTO) is longer, the drill waits for the RTO instead.
+	// restoreTimeout limits the duration of a drill's restore. The limit applies only while a node
+	// reports a problem with the restore. If the recovery time objective (RTO) is longer, the RTO
+	// is the limit instead.
 	restoreTimeout = 15 * time.Minute
-	// markerTTL is the TTL of the drill's test items (see writeMarkers), so that they expire if the
-	// drill is killed before it deletes them.
+	// markerTTL is the TTL of the drill's test items (see writeMarkerItems), so that they expire if
+	// the drill is killed before it deletes them.
 	markerTTL = 24 * time.Hour
 	// cleanupTimeout is the time limit for deleting the data that a drill wrote.
 	cleanupTimeout = 30 * time.Second
-	// abandonedBucketAge is the age at which a temporary bucket is assumed to belong to a killed
-	// drill. It is well above the 20 hours for which a scheduled drill may run.
+	// abandonedBucketAge is the age at which a drill's temporary bucket is dropped by a later
+	// drill, on the assumption that its own drill was killed. It is well above the 20 hours for
+	// which a scheduled drill may run.
 	abandonedBucketAge = 48 * time.Hour
 )
 
@@ -112,8 +114,8 @@ type restoreDrill struct {
 	c          *client.Client
 	startTime  time.Time
 	tempBucket string // name of the temporary bucket that holds the restored copy
-	// markerKeys holds the keys of the drill's two test items (see writeMarkers): first the deleted
-	// one, then the live one.
+	// markerKeys holds the keys of the drill's two test items (see writeMarkerItems): first the
+	// deleted one, then the live one.
 	markerKeys     [2]client.Key
 	markerProblems []string // failed checks of the test items in the restored copy
 	// firstMismatchKey is the key of the first item that differs from its restored copy.
@@ -124,7 +126,8 @@ type restoreDrill struct {
 
 func (d *restoreDrill) run(ctx context.Context) (err error) {
 	d.dropAbandonedBuckets(ctx)
-	// The random suffix keeps drills that start in the same second from dropping each other's copy.
+	// The random suffix gives drills that start in the same second different bucket names.
+	// Otherwise one drill's cleanup would drop the bucket that the other is using.
 	d.tempBucket = fmt.Sprintf("drill-restore-%s-%08x",
 		d.startTime.UTC().Format(archive.DrillBucketTimeLayout), rand.Uint32())
 	defer func() { err = errors.Join(err, d.cleanUp(ctx)) }()
@@ -193,8 +196,8 @@ func (d *restoreDrill) checkPreconditions(ctx context.Context) error {
 	return err
 }
 
-// writeMarkers writes two test items (markers) to the bucket and deletes one of them again. A
-// correct restore includes the remaining marker but not the deleted marker. writeMarkers returns
+// writeMarkerItems writes two test items (markers) to the bucket and deletes one of them again. A
+// correct restore includes the remaining marker but not the deleted marker. writeMarkerItems returns
 // the cluster's timestamp of the last write.
 func (d *restoreDrill) writeMarkers(ctx context.Context) (time.Time, error) {
 	partition := "starling-drill/" + d.tempBucket
@@ -231,13 +234,15 @@ func (d *restoreDrill) measureLossWindow(ctx context.Context, written, ackTime t
 		began := time.Now()
 		plan, err := d.c.RestoreBucket(ctx, d.restoreRequest(false),
 			client.Timeout(cmp.Or(d.env.Timeout, restorePlanTimeout)))
-		// A zero plan.Exact means that the restore to plan.At is exact. Only an exact restore can
-		// be compared with the original bucket.
+		// The restored bucket can be compared with the original only if the archive can reproduce
+		// the state at plan.At exactly. plan.Exact is zero if it can; otherwise it holds the next
+		// time for which it can.
 		if err == nil && plan.Exact.IsZero() && plan.At.After(written) {
 			d.report.At, d.report.Loss = plan.At, began.Sub(ackTime)
 			return nil
 		}
-		// The bucket exists, but a newly created bucket may not be in the archive yet.
+		// ErrUnknownBucket is temporary here. The bucket is known to exist, but if it is new, it
+		// may not be in the archive yet.
 		retryable := errors.Is(err, client.ErrArchive) || errors.Is(err, client.ErrUnknownBucket) ||
 			errors.Is(err, client.ErrUnavailable)
 		if err != nil && !retryable {
@@ -323,7 +328,9 @@ func (d *restoreDrill) cleanUp(ctx context.Context) error {
 	defer cancel()
 	for _, key := range d.markerKeys {
 		if len(key.Partition) > 0 {
-			_, _ = d.c.Delete(ctx, d.report.Bucket, key) // if this fails, the item expires, unless it is a counter
+			// A failed delete is tolerable, because the test item expires after markerTTL. Only in
+			// a counter bucket, where it has no TTL, does it stay behind.
+			_, _ = d.c.Delete(ctx, d.report.Bucket, key)
 		}
 	}
 	return dropTempBucket(ctx, d.c, d.tempBucket)

@@ -22,8 +22,9 @@ import (
 type retentionFlags struct {
 	archiveFlags
 	cluster, name, ruleToRemove string
-	daily, monthly              int
-	lock                        objectLockFlag
+	// daily and monthly are the numbers of daily and monthly restore points to retain.
+	daily, monthly int
+	lock           objectLockFlag
 }
 
 func backupKeepCommand(env *cmdenv.Env) *cobra.Command {

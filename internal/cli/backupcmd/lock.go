@@ -31,8 +31,8 @@ func (l objectLockFlag) checkSupported(archive *maintenance.Archive) error {
 	return nil
 }
 
-// extendObjectLocks extends the S3 Object Lock period of every object that is retained by plans. It
-// does nothing unless --lock is set.
+// extendObjectLocks extends the S3 Object Lock period of every archive object that the given prune
+// plans do not delete. It does nothing unless --lock is set.
 func extendObjectLocks(ctx context.Context, env *cmdenv.Env, l objectLockFlag, plans ...*maintenance.PrunePlan) error {
 	if l == 0 {
 		return nil
@@ -48,9 +48,9 @@ func extendObjectLocks(ctx context.Context, env *cmdenv.Env, l objectLockFlag, p
 	return nil
 }
 
-// lockRetainedObjects uses S3 Object Lock to protect the retained restore points and the last day
-// of history. It extends the lock of every object that they depend on. It does nothing unless
-// --lock is set.
+// lockRetainedObjects extends the S3 Object Lock period of the archive objects that are needed to
+// restore to a point kept by "backup keep", or to any time in the archive's last day. It does
+// nothing unless --lock is set.
 func lockRetainedObjects(
 	ctx context.Context, env *cmdenv.Env, l objectLockFlag, archive *maintenance.Archive, clusters []string,
 ) error {

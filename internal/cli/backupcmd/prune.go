@@ -129,6 +129,8 @@ func showPrunePlans(env *cmdenv.Env, plans []*maintenance.PrunePlan, apply bool)
 	return nil
 }
 
+// addExpiredRow adds a table row with the count, size and time range of expired archive objects of
+// one kind, such as "log segments". It adds nothing if objects is empty.
 func addExpiredRow(t *render.Table, cluster, kind string, objects []maintenance.Object) {
 	if len(objects) == 0 {
 		return

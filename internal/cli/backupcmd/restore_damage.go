@@ -11,8 +11,9 @@ import (
 	"github.com/starling-db/starling/internal/humanize"
 )
 
-// warnAboutDamage prints the missing and damaged archive parts that are listed in plan. If partial
-// (--allow-partial) is set, it adds that the restore may find more damage.
+// warnAboutDamage prints the missing and damaged archive parts that a restore plan lists. If
+// partial (--allow-partial) is set, it also warns that the nodes may find more damage during the
+// restore.
 func warnAboutDamage(env *cmdenv.Env, plan *client.Restoration, partial bool) {
 	name := humanize.Printable([]byte(plan.Bucket.Name))
 	for _, text := range plan.Warnings {
@@ -51,10 +52,12 @@ func awaitRestoreAndReportMissing(
 	return nil
 }
 
-// reportRestoreFindings prints the archive problems that the nodes found during a restore, and adds
-// them to plan. It skips the problems that plan.Missing already lists.
+// reportNewArchiveProblems prints the archive problems that the nodes found during a restore, and
+// adds them to plan. It skips the problems that plan.Missing already lists.
 func reportRestoreFindings(env *cmdenv.Env, plan *client.Restoration, found []string) {
 	name := humanize.Printable([]byte(plan.Bucket.Name))
+	// LaterStateNotice warns that a transaction may be restored only in part. Nodes list it among
+	// the missing parts although the archive is intact, so move it to the warnings.
 	if i := slices.Index(found, backup.LaterStateNotice); i >= 0 {
 		env.FlushNotef("Bucket %s: %s.", name, backup.LaterStateNotice)
 		plan.Warnings, found = append(plan.Warnings, backup.LaterStateNotice), slices.Delete(found, i, i+1)

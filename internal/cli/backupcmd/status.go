@@ -59,9 +59,9 @@ func backupStatus(ctx context.Context, env *cmdenv.Env, c *client.Client) error 
 	return err
 }
 
-// isHealthy reports whether backups are healthy: neither the archive check nor any node reports a
-// problem, the data loss window (archive.Loss) is at most doctor.MaxBackupLag, and all recovery
-// objectives are met.
+// isBackupHealthy reports whether backups are healthy: neither the archive check nor any node
+// reports a problem, the data loss window (archive.Loss) is at most doctor.MaxBackupLag, and all
+// recovery objectives are met.
 func isHealthy(archive *client.Archive) bool {
 	if check := archive.Check; check != nil && (check.Problem != "" || check.Error != "" || check.Time.IsZero()) {
 		return false

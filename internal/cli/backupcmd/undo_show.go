@@ -51,7 +51,8 @@ func showUndo(
 	return nil
 }
 
-// warnAboutTransactions prints a warning if transactions wrote any of an undo's items.
+// warnAboutTransactions warns if transactions wrote any of the items that the undo task t covers.
+// An undo reverts items individually, so it may revert only part of a transaction.
 func warnAboutTransactions(env *cmdenv.Env, t *client.Task) {
 	if n := t.Counter("transactional").Done; n > 0 {
 		env.FlushNotef("Transactions wrote up to %d of the changed items, and may be reverted only in part: "+
@@ -128,6 +129,8 @@ func writeUndoLines(env *cmdenv.Env, items undoItemSeq) error {
 	return nil
 }
 
+// jsonUndoItem is one item in the JSON output of "starling undo"; see [client.UndoItem]. Keys that
+// are not valid UTF-8 are in the Base64 fields.
 type jsonUndoItem struct {
 	PartitionKey       *string `json:"partition_key,omitempty"`
 	PartitionKeyBase64 *string `json:"partition_key_base64,omitempty"`

@@ -82,6 +82,8 @@ type jsonVerifyReport struct {
 	Problems   []jsonProblem   `json:"problems"`
 }
 
+// jsonArchiveProblem describes missing or damaged objects in an archive. Lost lists the time ranges
+// that cannot be restored as a result.
 type jsonProblem struct {
 	Problem string          `json:"problem"`
 	Lost    []jsonTimeRange `json:"not_restorable"`

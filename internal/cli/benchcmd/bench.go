@@ -207,8 +207,8 @@ func newBenchRun(env *cmdenv.Env, f *benchFlags) (*benchRun, error) {
 	if b.updateOpts, err = f.consistency.Options(); err != nil {
 		return nil, err
 	}
-	// The last argument of NewKeySpace is the run ID. It is random rather than derived from --seed,
-	// so that every run inserts different items.
+	// The last argument of NewKeySpace identifies this benchmark run in the keys that it inserts.
+	// It is random rather than derived from --seed, so that every run inserts new items.
 	if b.items, err = bench.NewKeySpace(f.items, b.workload.UsesSortKeys, mathrand.Uint64()); err != nil {
 		return nil, err
 	}
@@ -291,7 +291,7 @@ func (b *benchRun) measure(ctx context.Context, report *benchReport) error {
 	b.env.Notef("Measuring for %v.", b.flags.duration)
 	report.Result = runner.Run(ctx, b.flags.duration)
 	report.ClientCPU, _ = bench.SelfMetrics().CPUSince(ownBefore)
-	// Collect the final sample even if the user has interrupted the run.
+	// Scrape the nodes' final metrics even if the user has interrupted the benchmark.
 	after := nodes.scrapeAllNodes(context.WithoutCancel(ctx))
 	report.Servers = bench.NewUsage(before, after)
 	if nodes.err != nil {

@@ -131,8 +131,9 @@ func (b *benchRun) putBatch(ctx context.Context, batch []client.PutItem) (failed
 // bucket that keeps siblings, it first reads their causal contexts, so that the writes replace the
 // existing versions instead of adding siblings.
 func (b *benchRun) prepareBatch(ctx context.Context, batch []client.PutItem) error {
-	// If this run created the bucket, the items cannot exist before the batch's first attempt. A
-	// zero request ID identifies that attempt.
+	// Skip the read if the writes cannot create siblings. That holds if the bucket does not keep
+	// siblings. It also holds on the first attempt to write the batch (it has no request IDs yet)
+	// to a bucket that this benchmark created, because the items cannot exist yet.
 	if b.bucket.Conflict != client.ConflictSiblings || b.createdBucket && batch[0].RequestID.IsZero() {
 		return b.assignRequestIDs(batch)
 	}

@@ -31,7 +31,8 @@ func (b *benchRun) executeOp(ctx context.Context, worker int, op bench.Op) error
 		case client.ConflictLWW:
 			_, err := c.Put(ctx, b.bucket.Name, key, op.Value, b.writeOpts...)
 			return err
-		case client.ConflictLinear: // linearizable buckets are typically used for conditional writes
+		// In a linearizable bucket, measure a conditional write, which is its typical use.
+		case client.ConflictLinear:
 			_, err := c.Put(ctx, b.bucket.Name, key, op.Value, append(slices.Clip(b.writeOpts), client.IfPresent())...)
 			return err
 		}

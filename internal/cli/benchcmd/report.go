@@ -18,12 +18,13 @@ type benchReport struct {
 	Workload     string `json:"workload"`
 	Distribution string `json:"distribution"`
 	Bucket       string `json:"bucket"`
-	N            int    `json:"n"`
-	Conflict     string `json:"conflict"`
-	Items        uint64 `json:"items"`
-	ValueBytes   int    `json:"value_bytes"`
-	Clients      int    `json:"clients"`
-	Connections  int    `json:"connections"`
+	// N is the bucket's replication factor, and Conflict is its conflict policy.
+	N           int    `json:"n"`
+	Conflict    string `json:"conflict"`
+	Items       uint64 `json:"items"`
+	ValueBytes  int    `json:"value_bytes"`
+	Clients     int    `json:"clients"`
+	Connections int    `json:"connections"`
 	// Rate is the target number of operations per second, or 0 if the workers ran without a rate
 	// limit (closed loop).
 	Rate float64 `json:"rate"`

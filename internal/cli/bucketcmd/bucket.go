@@ -41,7 +41,9 @@ type bucketFlags struct {
 	replicas string // replication factor
 	// r and w are the default consistency levels for reads and writes.
 	r, w, durability, conflict string
-	ttl, rpo, rto              cmdflag.TTL
+	// ttl is the default time to live. rpo and rto are the recovery point and recovery time
+	// objectives, which have the same syntax as a TTL.
+	ttl, rpo, rto cmdflag.TTL
 }
 
 // addAlterableFlags adds the flags for the settings that can be altered after a bucket is created.

@@ -104,7 +104,8 @@ func indexDropCommand(env *cmdenv.Env) *cobra.Command {
 	}
 }
 
-// showIndexes prints indexes in the selected output format. With -o json, it prints asJSON instead.
+// showIndexes prints indexes as a table, or only their names with -o raw. With -o json, it ignores
+// indexes and encodes the value asJSON, so that the caller chooses the shape of the output.
 func showIndexes(env *cmdenv.Env, asJSON any, indexes ...client.Index) error {
 	switch env.Output {
 	case cmdenv.JSON:

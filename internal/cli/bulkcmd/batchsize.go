@@ -8,8 +8,8 @@ import (
 const (
 	// maxBatchRows is the largest batch that a server accepts.
 	maxBatchRows = 1000
-	// fastBatchTime is the upper limit of batchSizer.fastTime, the latency up to which batches may
-	// grow.
+	// maxFastBatchLatency caps batchSizer.fastLatency. An import never increases its batch size
+	// after a batch that took longer than this.
 	fastBatchTime = 250 * time.Millisecond
 )
 
@@ -17,7 +17,8 @@ const (
 // not cause timeouts on a slow cluster or network. It is safe for concurrent use.
 type batchSizer struct {
 	minRows, maxRows int
-	// fastTime is the latency up to which a batch counts as fast, so that later batches may grow.
+	// fastLatency is the threshold for growth: if a batch is written within this time, later
+	// batches may have more rows.
 	fastTime time.Duration
 	// rowLimit is the current limit on the number of rows per batch.
 	rowLimit atomic.Int64

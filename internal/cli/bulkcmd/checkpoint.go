@@ -24,7 +24,8 @@ func newCheckpointTracker(line int, offset int64) *checkpointTracker {
 // checkpoint as far as possible. end is the byte offset just after the line.
 func (t *checkpointTracker) markComplete(line int, end int64) {
 	if t.firstRetryLine > 0 && line > t.firstRetryLine {
-		return // the checkpoint cannot reach this line in this run
+		// The checkpoint stops before firstRetryLine, so later lines need not be tracked.
+		return
 	}
 	t.endOffsets[line] = end
 	for {

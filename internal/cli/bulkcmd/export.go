@@ -109,7 +109,9 @@ func runExport(ctx context.Context, env *cmdenv.Env, c *client.Client, f *export
 		return fmt.Errorf("export: %w", err)
 	}
 	var pages iter.Seq2[client.Page, error]
-	if f.force { // keep the existing file until the scan has returned a page
+	// With --force, openExport truncates an existing output file. Fetch the first page before that,
+	// so that a scan that fails at once does not destroy the file.
+	if f.force {
 		next, stop := iter.Pull2(c.Scan(ctx, f.bucket, client.ScanOptions{Prefix: []byte(f.prefix)}, opts...))
 		defer stop()
 		if pages, err = prefetchPage(next); err != nil {
@@ -171,9 +173,12 @@ func prefetchPage(next func() (client.Page, error, bool)) (iter.Seq2[client.Page
 
 // exportState records the progress of an export.
 type exportState struct {
-	Cluster  string `json:"cluster_id"` // in hex; a scan token is valid only in its own cluster
-	Bucket   string `json:"bucket"`
-	Prefix   []byte `json:"prefix,omitempty"`
+	// Cluster is the cluster ID in hex. The Resume token is valid only in the cluster that issued
+	// it.
+	Cluster string `json:"cluster_id"`
+	Bucket  string `json:"bucket"`
+	Prefix  []byte `json:"prefix,omitempty"`
+	// Siblings and Format are the values of --siblings and --output.
 	Siblings string `json:"siblings"`
 	Format   string `json:"format"`
 	// Full is set if the export switched from bare values to whole items in JSON because a value
@@ -181,9 +186,10 @@ type exportState struct {
 	Full bool `json:"full,omitempty"`
 	// Resume is the token from which the bucket scan continues. Offset is the length of the output,
 	// in bytes, when the scan returned that token.
-	Resume  []byte `json:"resume"`
-	Offset  int64  `json:"offset"`
-	Records int    `json:"records"`
+	Resume []byte `json:"resume"`
+	Offset int64  `json:"offset"`
+	// Records counts the lines written so far.
+	Records int `json:"records"`
 	// Skipped counts the items that were left out because they have siblings.
 	Skipped int `json:"left_out"`
 }
@@ -305,7 +311,9 @@ func (o *exportOutput) finish(complete bool) error {
 		return o.stateFile.remove()
 	case o.state.Resume == nil:
 		return errors.Join(err, os.Remove(o.file.Name()))
-	case err != nil: // o.state may cover bytes that were not written, so keep the last checkpoint
+	// Flushing, syncing or closing failed, so o.state may refer to output that is not on disk.
+	// Leave the previous checkpoint in the state file.
+	case err != nil:
 		return err
 	}
 	return o.stateFile.save(o.state)

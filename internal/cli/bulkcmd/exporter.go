@@ -49,6 +49,8 @@ func (e *exporter) run(pages iter.Seq2[client.Page, error]) error {
 		if err != nil {
 			return errors.Join(e.writeBufferedPages(sample), err)
 		}
+		// Pages are buffered only in order to choose the output format. Write the page directly if
+		// the format is already fixed, or if there are no items to choose it from yet.
 		if e.out.bytesWritten > 0 || e.writeFullItems || e.env.Output != "" ||
 			items+len(page.Items) == 0 { // no sampling needed
 			if err := e.writePage(page); err != nil {

@@ -11,9 +11,9 @@ import (
 	"github.com/starling-db/starling/internal/cli/render"
 )
 
-// exportKeyFields names the JSON fields that hold the key in an exported item. Setting
-// --partition-key or --sort-key normally makes an import treat its input as plain JSON rows. If the
-// flags name these fields, however, the import still recognizes the export format.
+// exportKeyFields names the JSON fields that hold an item's key in the output of "starling export
+// -o json". An import recognizes that format only if --partition-key and --sort-key are unset or
+// name these fields. Otherwise it stores each line as an ordinary JSON value.
 var exportKeyFields = keyFields{Partition: "partition_key", Sort: "sort_key"}
 
 var errNotExportFormat = errors.New(

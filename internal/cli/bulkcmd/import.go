@@ -132,10 +132,11 @@ func (f *importFlags) validate(path string) error {
 // written items for siblings.
 type importCallOptions struct {
 	write, read []client.CallOption
-	// alwaysReadBack forces the importer to read every written item to check for siblings. That
-	// read is normally skipped if the write reports Written.OnlyVersion. alwaysReadBack is set if
-	// the flags request a read consistency level that differs from the write level, because the
-	// read may then reach replicas that the write did not check.
+	// alwaysReadBack makes the importer read every item after writing it, to check for siblings.
+	// Normally that read is skipped if the write's response confirms that the item has no other
+	// version (Written.OnlyVersion). If the flags request different consistency levels for reads
+	// and writes, that confirmation is not enough: a read may reach replicas that the write did not
+	// check.
 	alwaysReadBack bool
 }
 
@@ -202,10 +203,13 @@ func clusterID(ctx context.Context, c *client.Client) (string, error) {
 
 // importReport is the JSON summary of an import.
 type importReport struct {
+	// Rows counts the stored rows, and Replaced counts those that overwrote an existing value in a
+	// bucket that keeps siblings.
 	Rows     int `json:"rows"`
 	Replaced int `json:"replaced"`
 	Failed   int `json:"failed"`
-	Expired  int `json:"expired,omitempty"`
+	// Expired counts the exported items that were skipped because their TTL had run out.
+	Expired int `json:"expired,omitempty"`
 	// Collapsed counts the items with siblings for which only the latest value was imported.
 	Collapsed int     `json:"collapsed,omitempty"`
 	Complete  bool    `json:"complete"`

@@ -24,7 +24,9 @@ type importState struct {
 	// numbered.
 	Quotes   string `json:"quotes,omitempty"`
 	SkipRows int    `json:"skip_rows,omitempty"`
-	// Size, Modified and Head identify the input file. A directory has only Head; see listDataFiles.
+	// Size, Modified and Head identify the input file: its length, its modification time, and a
+	// hash of its first hashedPrefixBytes bytes. If the input is a directory, only Head is set, to
+	// a hash of the file listing (see listDataFiles).
 	Size     int64  `json:"input_bytes"`
 	Modified string `json:"input_modified"`
 	Head     string `json:"input_head_sha256"`
@@ -66,7 +68,8 @@ func (in *importInput) seekToCheckpoint(env *cmdenv.Env, f *importFlags) error {
 	return nil
 }
 
-// newState returns the part of an import's state that does not depend on the input.
+// newState returns an importState that holds the target cluster, the bucket and the flags. The
+// caller adds the fields that identify the input file.
 func (f *importFlags) newState() importState {
 	return importState{
 		Cluster: f.clusterID, Bucket: f.bucket, Fields: f.keyFields, Format: string(f.format),
@@ -74,7 +77,8 @@ func (f *importFlags) newState() importState {
 	}
 }
 
-// loadState sets the position at which to resume, if the state file matches in.baseState.
+// loadState reads the state file and sets in.resumeLine and in.resumeOffset from it. It ignores a
+// state file that was saved for a different input, target or flags.
 func (in *importInput) loadState(env *cmdenv.Env) error {
 	var old importState
 	found, err := in.stateFile.load(&old)
@@ -92,7 +96,8 @@ func (in *importInput) loadState(env *cmdenv.Env) error {
 	return nil
 }
 
-// saveState saves the position if the import has a state file.
+// saveState records in the state file that all rows up to and including line are complete. offset
+// is the byte position after that row. It does nothing if the import has no state file.
 func (in *importInput) saveState(line int, offset int64) error {
 	if in.stateFile.path == "" {
 		return nil

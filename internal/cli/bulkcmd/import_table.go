@@ -23,8 +23,8 @@ func parseImportFormat(s string) (rows.Format, error) {
 	return rows.Format(s), nil
 }
 
-// detectTable sets f.table if the target bucket is a DynamoDB table, and rejects the flags that do
-// not apply to the bucket.
+// detectDynamoDBTable sets f.tableSchema if the target bucket is a DynamoDB table. It returns an
+// error if a flag does not apply to the kind of bucket, such as --partition-key for a table.
 func (f *importFlags) detectTable() error {
 	err := client.ErrUnknownBucket
 	if f.target != nil {
@@ -50,8 +50,9 @@ func (f *importFlags) detectTable() error {
 		"and accepts only DynamoDB JSON", flag, f.bucket)
 }
 
-// parseTableRow is like parse for a DynamoDB table. It accepts a plain item, as "starling export"
-// writes it, a row of a DynamoDB export, and a row of "starling export -o json".
+// parseDynamoDBRow converts the input row in value to a write to a DynamoDB table, and stores the
+// write in r. It accepts three formats: a bare item in DynamoDB JSON (from "starling export"),
+// {"Item": ...} (from a DynamoDB export), and a line from "starling export -o json".
 func (i *importer) parseTableRow(r *row, value []byte) error {
 	itemErr := setTableItem(&r.item, i.flags.table, value)
 	if itemErr == nil {
@@ -71,7 +72,8 @@ func (i *importer) parseTableRow(r *row, value []byte) error {
 	switch err := i.parseExportRow(r, value); {
 	case errors.Is(err, errNotExportFormat):
 		return itemErr
-	case err != nil || len(r.item.Key.Partition) == 0: // an expired item has no key
+	// parseExportRow leaves the key empty if the item has expired.
+	case err != nil || len(r.item.Key.Partition) == 0:
 		return err
 	}
 	i.isExport = true
@@ -86,7 +88,7 @@ func (i *importer) parseTableRow(r *row, value []byte) error {
 	return nil
 }
 
-// setTableItem sets the key and value of put from an item in DynamoDB JSON.
+// parseDynamoDBItem sets the key and value of put from an item in DynamoDB JSON.
 func setTableItem(put *client.PutItem, schema *table.Schema, text []byte) error {
 	item, err := attr.ParseItem(text)
 	if err == nil {
@@ -99,8 +101,9 @@ func setTableItem(put *client.PutItem, schema *table.Schema, text []byte) error 
 	return nil
 }
 
-// unsupportedExport explains why a row shows that its whole file cannot be imported, or returns "".
-// object holds the row's fields if it is a JSON object.
+// unsupportedExportReason checks whether line comes from a kind of DynamoDB export file that cannot
+// be imported, such as a manifest. It returns a message for the user if so, and "" otherwise.
+// object holds the line's fields if the line is a JSON object.
 func unsupportedExport(line []byte, object map[string]json.RawMessage) string {
 	isString := func(field string) bool { return bytes.HasPrefix(object[field], []byte(`"`)) }
 	switch {

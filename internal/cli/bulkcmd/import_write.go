@@ -150,8 +150,9 @@ func (i *importer) retry(ctx context.Context, n int, attempt func(indexes []int)
 		// initial batch size.
 		chunkRows = i.flags.batchSize
 		indexes = slices.DeleteFunc(indexes, func(n int) bool {
-			// Do not retry a permission error now. isPermanent excludes that error because the row
-			// itself is valid: a resumed import must try the row again.
+			// Stop retrying the items that succeeded, failed permanently or were denied permission.
+			// A permission error does not count as permanent, because the row itself is valid and a
+			// resumed import must try it again.
 			return failure(n) == nil || isPermanent(failure(n)) || errors.Is(failure(n), client.ErrPermission)
 		})
 		if len(indexes) > 0 && (time.Now().Add(delay).After(deadline) || !workers.Sleep(ctx, delay)) {
@@ -171,10 +172,10 @@ func (i *importer) assignRequestID(item *client.PutItem) (err error) {
 // number of items in which it replaced other versions. It reads each item back. If the item has
 // siblings, it writes the value again with the causal context of that read.
 //
-// The read is normally skipped if a read quorum reported no other version during the put
-// (Written.OnlyVersion). Written.Versions cannot serve that purpose: it comes from one replica,
-// which may have missed an earlier write. Reading before the put would not work either, because a
-// write between the read and the put would become a sibling.
+// The read is normally skipped if the put's response has OnlyVersion set, which means that a read
+// quorum saw no other version. A Versions count of 1 in the response is not enough: it comes from
+// one replica, which may have missed an earlier write. Reading before the put would not work
+// either, because a write between the read and the put would become a sibling.
 func (i *importer) replaceSiblings(ctx context.Context, items []client.PutItem, outcomes []client.PutOutcome) int {
 	var indexes []int
 	var keys []client.Key
@@ -191,7 +192,8 @@ func (i *importer) replaceSiblings(ctx context.Context, items []client.PutItem, 
 			unreadable = append(unreadable, indexes[k])
 		case o.Err != nil:
 			outcomes[indexes[k]] = client.PutOutcome{Err: o.Err}
-		case o.Result.Siblings() || outcomes[indexes[k]].Written.Versions > 1: // reads omit expired siblings
+		// A read omits expired siblings, so also check the version count that the put reported.
+		case o.Result.Siblings() || outcomes[indexes[k]].Written.Versions > 1:
 			rewrites = append(rewrites, client.PutItem{
 				Key: keys[k], Value: items[indexes[k]].Value, TTL: items[indexes[k]].TTL, Context: o.Result.Context,
 			})
@@ -208,10 +210,10 @@ func (i *importer) replaceSiblings(ctx context.Context, items []client.PutItem, 
 	return replaced
 }
 
-// maxConcurrentOverwrites limits the concurrent Set requests of one overwriteUnreadable call.
+// maxConcurrentOverwrites limits the concurrent Set requests of one overwriteWithoutReading call.
 const maxConcurrentOverwrites = 16
 
-// overwriteUnreadable removes siblings when the user has write permission but no read permission.
+// overwriteWithoutReading removes siblings when the user has write permission but no read permission.
 // It rewrites the items at the given indexes with Client.Set, which makes the node read each item's
 // causal context on the user's behalf.
 func (i *importer) overwriteUnreadable(

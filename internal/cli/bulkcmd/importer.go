@@ -59,6 +59,7 @@ type importer struct {
 	in        *importInput
 	bar       *cmdenv.Progress
 	batchSize *batchSizer
+	// shardSeed seeds the hash that assigns each item key to a worker.
 	shardSeed maphash.Seed
 	// replacesSiblings is set if each written item is read back and, if it has siblings, rewritten
 	// so that only the imported value remains.
@@ -85,7 +86,7 @@ type importer struct {
 }
 
 func newImporter(env *cmdenv.Env, c *client.Client, f *importFlags, opts importCallOptions, in *importInput) *importer {
-	size := int64(-1) // unknown
+	size := int64(-1) // the progress bar's value for an unknown total
 	if in.rows.Seekable {
 		size = in.baseState.Size
 	}
@@ -225,8 +226,9 @@ func (i *importer) warn(message string) {
 	i.bar.Notef("%s", message)
 }
 
-// parse converts a row to an item. The first row that is a JSON object determines whether the file
-// is an export.
+// parse converts the input row in value to writes, and stores them in r. The first row that is a
+// JSON object determines whether the whole input is treated as the output of "starling export -o
+// json".
 func (i *importer) parse(r *row, value []byte) error {
 	if i.flags.table != nil {
 		return i.parseTableRow(r, value)
@@ -235,7 +237,8 @@ func (i *importer) parse(r *row, value []byte) error {
 	if !i.formatKnown {
 		var object map[string]json.RawMessage
 		if err := json.Unmarshal(value, &object); err != nil {
-			return fmt.Errorf("not a JSON object: %w", rows.ExplainTrailingComma(err)) // the next row sets the format
+			// formatKnown stays false, so the format is detected from a later row.
+			return fmt.Errorf("not a JSON object: %w", rows.ExplainTrailingComma(err))
 		}
 		i.formatKnown = true
 		_, err := parseExportLine(value)

@@ -89,7 +89,9 @@ func recoverCluster(ctx context.Context, env *cmdenv.Env, survivors []string) er
 		nodes[i] = s.Nodes[idx]
 	}
 	newest := &client.Recovery{}
-	for agree := false; !agree; { // repeat if a concurrent recovery made the survivors disagree
+	// Repeat until all survivors return the same Incarnation, which identifies the recovery that
+	// their metadata comes from. They can differ if another recovery runs concurrently.
+	for agree := false; !agree; {
 		agree = true
 		for i, n := range nodes {
 			got, err := recoverNode(ctx, env, n, survivors, newest.Document)
@@ -110,6 +112,8 @@ func recoverCluster(ctx context.Context, env *cmdenv.Env, survivors []string) er
 	return nil
 }
 
+// recoverNode sends the recovery request to the survivor n. metadata is the newest cluster metadata
+// that a survivor has returned so far, or nil for the first request.
 func recoverNode(
 	ctx context.Context, env *cmdenv.Env, n client.NodeStatus, survivors []string, metadata []byte,
 ) (*client.Recovery, error) {

@@ -63,8 +63,9 @@ the command, the rebalance continues; run the same command again to resume.`,
 	return cmd
 }
 
-// Shrink is like "starling cluster scale --leave-only". counts maps the name of each node set (see
-// nodeSet) to the number of nodes to keep, which may be zero.
+// Shrink removes nodes from the cluster, like "starling cluster scale --leave-only". counts maps a
+// node name prefix to the number of nodes to keep, which may be zero. For example, {"db": 2} keeps
+// db-0 and db-1, and removes db-2 and higher.
 func Shrink(ctx context.Context, env *cmdenv.Env, c *client.Client, counts map[string]int) error {
 	s := scaler{env: env, c: c, target: scaleTarget{leaveOnly: true}}
 	for _, name := range slices.Sorted(maps.Keys(counts)) {
@@ -95,7 +96,8 @@ func (s *scaler) printProgress(line string) {
 	s.lastMessage = line
 }
 
-// fetchState fetches the cluster state that determines the next step.
+// fetchState fetches the ring, the node statuses and the largest replication factor, from which the
+// scaler chooses its next action.
 func (s *scaler) fetchState(ctx context.Context) (v scaleState, err error) {
 	if v.ring, err = s.c.DescribeRing(ctx); err != nil {
 		return v, err
@@ -117,7 +119,7 @@ func (s *scaler) fetchState(ctx context.Context) (v scaleState, err error) {
 	return v, nil
 }
 
-// run polls the cluster and executes scaling steps until the membership matches s.target.
+// run polls the cluster, and adds or removes nodes until the membership matches s.target.
 func (s *scaler) run(ctx context.Context) error {
 	lastResponse := time.Now()
 	for {
@@ -155,7 +157,8 @@ func isTransient(err error) bool {
 	return false
 }
 
-// runNextStep executes the next step and reports whether scaling is complete.
+// runNextStep takes one action toward the target membership, given the cluster state v: it applies
+// a topology change, or prints why it must wait. done is true if the target has been reached.
 func (s *scaler) runNextStep(ctx context.Context, v scaleState) (done bool, err error) {
 	if s.rebalanceEpoch > 0 && v.ring.Epoch > s.rebalanceEpoch {
 		aborted := func(e client.RingEvent) bool {
@@ -195,7 +198,8 @@ func (s *scaler) startRebalance(ctx context.Context, next scaleStep) error {
 	joins := slices.ContainsFunc(next.changes, func(c client.RingChange) bool { return c.Kind == client.AddNode })
 	if joins && (errors.Is(err, client.ErrRingChange) || errors.Is(err, client.ErrUnknownNode)) &&
 		time.Now().Before(s.joinDeadline) {
-		s.printProgress("Waiting until the nodes can join: " + serverMessage(err)) // nodes are starting or wiping old data
+		// The new nodes may still be starting, or wiping the data of an earlier membership.
+		s.printProgress("Waiting until the nodes can join: " + serverMessage(err))
 		return nil
 	}
 	return err

@@ -46,7 +46,8 @@ func parseNodeSets(args []string) (sets []nodeSet, err error) {
 	return sets, nil
 }
 
-// parseNodeName returns the set that a node name belongs to, and the node's ordinal in that set.
+// parseNodeName splits a node name such as "db-2" into its nodeSet (db) and its ordinal (2). ok is
+// false if the name does not belong to any of s.sets.
 func (s scaleTarget) parseNodeName(node string) (set nodeSet, ordinal int, ok bool) {
 	at := strings.LastIndexByte(node, '-')
 	if at < 0 {
@@ -122,9 +123,10 @@ func (s scaleTarget) nextStep(v scaleState) (scaleStep, error) {
 	}, nil
 }
 
-// stepDuringRebalance returns a step that waits for the rebalance in progress. It returns an error
-// instead if the rebalance is unrelated to scaling, which only adds or removes nodes of s.sets. If
-// the rebalance ends with a different node count than s requests, a later step corrects the count.
+// stepDuringRebalance chooses the scaler's action while a rebalance is in progress. If the
+// rebalance only adds or removes nodes of s.sets, the action is to wait, even if it leads to the
+// wrong node count; the scaler corrects the count afterward. Any other rebalance is unrelated to
+// scaling, and causes an error.
 func (s scaleTarget) stepDuringRebalance(r *client.RingDescription) (scaleStep, error) {
 	var last client.RingEvent
 	if n := len(r.History); n > 0 {
@@ -171,8 +173,8 @@ func (s scaleTarget) membershipDiff(v scaleState) (join, leave []string, departi
 		set, _, _ := s.parseNodeName(n.Name)
 		setHasNodes[set.name] = true
 	}
-	// A single node set may have no nodes because it is new. If no set has any nodes, the user has
-	// probably misspelled the set names.
+	// One NAME=COUNT argument may match no nodes, because that group of nodes is new. If none of
+	// the arguments matches a node, the user has probably misspelled the names.
 	if !slices.ContainsFunc(s.sets, func(set nodeSet) bool { return setHasNodes[set.name] }) {
 		return nil, nil, nil, fmt.Errorf("%w: no node is named %s-0 or %[2]s-1; run starling status to list the nodes",
 			client.ErrUnknownNode, s.sets[0].name)

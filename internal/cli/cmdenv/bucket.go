@@ -23,7 +23,7 @@ const (
 
 // FindBucket returns the bucket with this name, or nil if there is none.
 func FindBucket(ctx context.Context, c *client.Client, name string) (*client.Bucket, error) {
-	locateDenied := false // Locate requires the view permission
+	locateDenied := false // set if the user lacks the view permission, which Locate requires
 	for poll := range maxBucketPolls {
 		buckets, err := c.ListBuckets(ctx)
 		if err != nil {

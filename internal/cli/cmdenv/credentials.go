@@ -84,7 +84,9 @@ func (env *Env) TokenAuthOption(tlsConfig *tls.Config) (client.Option, error) {
 		}
 	}
 	token := env.token
-	if token.Reveal() == "" { // the file may be a pipe, which can be read only once
+	// Cache the token in env for later connections, because the token file may be a pipe, which can
+	// be read only once.
+	if token.Reveal() == "" {
 		var err error
 		if token, err = readToken(path); err != nil {
 			return nil, &UsageError{Err: err}
@@ -92,7 +94,9 @@ func (env *Env) TokenAuthOption(tlsConfig *tls.Config) (client.Option, error) {
 		env.token = token
 	}
 	return client.WithToken(func(context.Context) (string, error) {
-		if next, err := readToken(path); err == nil { // a pipe cannot be reread; keep the last token
+		// Reread the file to pick up a replaced token. If that fails, as it does for a pipe, keep
+		// using the previous token.
+		if next, err := readToken(path); err == nil {
 			token = next
 		}
 		return token.Reveal(), nil

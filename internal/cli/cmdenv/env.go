@@ -45,7 +45,8 @@ type Env struct {
 	Streams
 	// Stdout buffers the command's output. It is flushed when the command returns.
 	Stdout *bufio.Writer
-	// stdinLines buffers stdin after a password has been read from it.
+	// passwordReader reads passwords from stdin, one per line. It is created on first use and then
+	// reused, because it may have buffered the next password.
 	stdinLines *bufio.Reader
 	// token is the access token loaded from --token-file or from a saved login.
 	token secret.Text

@@ -71,7 +71,9 @@ var exitCodesByError = []struct {
 	code int
 }{
 	{lease.ErrHeld, ExitPrecondition},
-	{lease.ErrLost, ExitPrecondition}, // listed early, so that it wins over the client error it wraps
+	// ErrLost can wrap a client error, so it must precede the client errors in order to match
+	// first.
+	{lease.ErrLost, ExitPrecondition},
 	{client.ErrConnect, ExitConnect},
 	{client.ErrPermission, ExitPermission},
 	{client.ErrNotFound, ExitNotFound},
@@ -146,7 +148,8 @@ func (env *Env) ReportError(err error) int {
 	if e, ok := errors.AsType[*client.Error](err); ok && e.Present != nil {
 		env.Notef("%s", render.DescribeCurrentValue(e.Present))
 	}
-	// Skip this advice if an address is malformed, because the error message already explains that.
+	// Suggest checking that a node is running, unless --addr is malformed. In that case, the error
+	// printed above already names the cause.
 	if errors.Is(err, client.ErrConnect) && env.MalformedAddr() == "" {
 		env.Notef("Is a node running at %s? Use --addr to connect to another address, "+
 			"or start a local cluster with: starling dev", env.Addr)

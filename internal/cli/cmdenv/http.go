@@ -20,8 +20,8 @@ type HTTPClient struct {
 	scheme  string
 	token   string
 	cluster string
-	// nodeCountByAddr counts, for each HTTP address, the nodes that have it as a candidate (see
-	// httpAddrs). A count above 1 means that the address does not identify a node.
+	// nodeCountByAddr maps an HTTP address to the number of nodes that may be listening on it (see
+	// httpAddrs). A count above 1 means that the address alone does not identify a node.
 	nodeCountByAddr map[string]int
 }
 
@@ -49,9 +49,10 @@ func (env *Env) NewHTTPClient(cluster string, nodes []client.NodeStatus, timeout
 }
 
 // Get fetches a path from node n and returns the body, truncated to maxBytes. If the HTTP status is
-// not 200, Get returns both the body and an error. A request can reach the wrong node if n
-// advertises a loopback address or its address has been reused. Get therefore returns only an error
-// unless it can confirm that n answered.
+// not 200, Get returns both the body and an error.
+//
+// A request can reach the wrong node if n advertises a loopback address or its address has been
+// reused. If Get cannot confirm that the response came from n, it returns an error and no body.
 func (p *HTTPClient) Get(ctx context.Context, n client.NodeStatus, path string, maxBytes int64) ([]byte, error) {
 	if n.HTTPAddr == "" {
 		return nil, errors.New("the node has no HTTP port")
@@ -93,7 +94,8 @@ func (p *HTTPClient) answeredBy(ctx context.Context, n client.NodeStatus, addr, 
 	if id != "" {
 		return id == n.ID.String()
 	}
-	// Older releases send no ID but report their name.
+	// Older Starling releases send no node ID header. Compare the node and cluster names on the
+	// /debug/node page instead.
 	header, body, err := p.fetch(ctx, addr, "/debug/node", maxNodeReportBytes)
 	if header == nil {
 		return false

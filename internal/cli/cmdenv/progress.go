@@ -33,7 +33,8 @@ func (env *Env) NewProgress(description string, steps int64, bytes bool) *Progre
 	return p
 }
 
-// SetRows advances the bar and shows the row count next to it. Rendering errors are ignored.
+// SetRows sets the bar's completed amount to step, and shows "<rows> rows" next to the bar.
+// Rendering errors are ignored.
 func (p *Progress) SetRows(step int64, rows int) { p.Update(step, 0, fmt.Sprintf("%d rows", rows)) }
 
 // Update sets the number of completed steps, the total number of steps, and the text next to the

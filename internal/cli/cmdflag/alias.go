@@ -12,7 +12,9 @@ import (
 // original flag as changed, and giving the two names different values is a usage error.
 func AddAlias(cmd *cobra.Command, name, alias string) {
 	flag := cmd.Flags().Lookup(name)
-	allowDaysInFlag(flag) // accept 7d now, because AllowDaysInDurations skips flags wrapped in aliasedValue
+	// Let a duration flag accept days (7d) before wrapping its value. AllowDaysInDurations, which
+	// does this for other flags, would not recognize the wrapped value as a duration.
+	allowDaysInFlag(flag)
 	primary := &aliasedValue{Value: flag.Value, name: name, flag: flag}
 	secondary := &aliasedValue{Value: flag.Value, name: alias, flag: flag, counterpart: primary}
 	primary.counterpart = secondary
@@ -28,8 +30,9 @@ func AddAlias(cmd *cobra.Command, name, alias string) {
 // conflicting values.
 type aliasedValue struct {
 	pflag.Value
-	name        string
-	flag        *pflag.Flag // the original flag, not the alias
+	name string
+	flag *pflag.Flag // the original flag, not the alias
+	// counterpart is the wrapper for the flag's other name.
 	counterpart *aliasedValue
 	lastValue   *string // the last value given under this name, or nil
 }

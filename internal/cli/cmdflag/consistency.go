@@ -9,7 +9,7 @@ import (
 	"github.com/starling-db/starling/internal/cli/cmdenv"
 )
 
-// levelHelp lists the values that -r and -w accept.
+// consistencyLevelHelp lists the values that -r and -w accept.
 const levelHelp = "a number, quorum, all, local_one, local_quorum or each_quorum"
 
 // Consistency holds the flags that select the quorums and the durability of requests. An empty

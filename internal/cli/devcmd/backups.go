@@ -21,8 +21,9 @@ const (
 	lastArchiveFile = "last-archive"
 )
 
-// openDevArchive calls initDevArchive. If that fails and --archive was not given, it prints a
-// warning and returns a zero ArchiveSetup, so that the cluster starts without backups.
+// openDevArchive creates or opens the backup archive of "starling dev". If that fails and --archive
+// was not given, it prints a warning and returns a zero ArchiveSetup, so that the cluster starts
+// without backups.
 func openDevArchive(ctx context.Context, env *cmdenv.Env, f devFlags) (backupcmd.ArchiveSetup, error) {
 	archive, err := initDevArchive(ctx, f)
 	if err != nil && f.archive == "" && ctx.Err() == nil {
@@ -44,10 +45,11 @@ func initDevArchive(ctx context.Context, f devFlags) (backupcmd.ArchiveSetup, er
 	return backupcmd.InitArchive(ctx, filepath.Join(dir, "objects"), filepath.Join(dir, "key"), store.Options{})
 }
 
-// configureBackups enables backups to archive, or disables backups if archive.Archive is empty. An
-// archive that the previous run did not use lacks the earlier changes, so backups then start over
-// with a full backup. If both runs use the same default archive, configureBackups does nothing, so
-// that an earlier "starling backup disable" stays in effect.
+// configureBackups enables backups to archive, or disables backups if archive.Archive is empty.
+//
+// If the previous "starling dev" used a different archive, the new one lacks the earlier changes,
+// so backups start over with a full backup. If it used the same archive and --archive is not given,
+// configureBackups does nothing, so that an earlier "starling backup disable" stays in effect.
 func (d *devCluster) configureBackups(ctx context.Context, f devFlags, archive backupcmd.ArchiveSetup) error {
 	file := filepath.Join(f.dir, lastArchiveFile)
 	previous, err := os.ReadFile(file)

@@ -111,7 +111,8 @@ func runDev(ctx context.Context, env *cmdenv.Env, f devFlags) (err error) {
 	if err != nil {
 		return err
 	}
-	signal.Ignore(syscall.SIGPIPE) // the process that reads the log may exit first
+	// Keep running if the log is piped to a program that exits before this one.
+	signal.Ignore(syscall.SIGPIPE)
 	ctx, stop := signal.NotifyContext(ctx, syscall.SIGHUP)
 	defer stop()
 	archive, err := openDevArchive(ctx, env, f)

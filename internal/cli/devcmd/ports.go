@@ -29,7 +29,7 @@ const (
 type devPorts int
 
 // addr returns a loopback address of the node with the given index. port is an offset such as
-// clientPort.
+// clientPortOffset.
 func (p devPorts) addr(node, port int) string {
 	return net.JoinHostPort("127.0.0.1", strconv.Itoa(int(p)+node*devNodePortStride+port))
 }
@@ -48,7 +48,8 @@ func findFreeDevPorts(nodes int) (devPorts, error) {
 		nodes, devBasePort, devBasePort+maxDevPortBlocks*devPortBlockSize, last)
 }
 
-// checkFree returns an error if any port of the given number of nodes cannot be bound.
+// checkFree returns an error unless it can bind all ports that a cluster with the given number of
+// nodes would use.
 func (p devPorts) checkFree(nodes int) error {
 	for node := range nodes {
 		for port := range portsPerNode {

@@ -22,7 +22,7 @@ func newTourCluster(dir string, fail context.CancelCauseFunc) (*spawn.Cluster, e
 	c, err := spawn.NewCluster(spawn.Options{
 		Nodes: tourNodes, Name: "tour", Binary: binary, Dir: dir, OwnProcessGroup: true,
 		// Wait longer than usual for slow replicas. Otherwise, on a busy machine, a fallback could
-		// replace a healthy owner and the output would contradict the narration.
+		// replace a healthy owner, and a command's output would contradict the tour's explanation.
 		Args: []string{"--slow-replica", "5s", "--cache-bytes", "16MiB", "--memtable-bytes", "16MiB", "--drills", "on"},
 	})
 	if err != nil {

@@ -13,7 +13,7 @@ import (
 // tourKey is the key of the item that the tour reads and writes.
 const tourKey = "greeting"
 
-// tourState holds the state that is carried from one step to the next.
+// tourState holds the results of earlier steps of the guided tour that later steps need.
 type tourState struct {
 	// readContext is the causal context that the most recent read returned.
 	readContext client.Context

@@ -90,7 +90,9 @@ func (b *bundle) collect(
 	if b.pseudonyms != nil && backupsErr == nil {
 		b.pseudonyms.add("archive", backups.Place)
 	}
-	// The nodes' pages come first, because their settings supply names to anonymize.
+	// Fetch the nodes' HTTP pages before writing the cluster-wide files. The pages include each
+	// node's settings, which contain host names and paths that --anonymous must also replace in
+	// those files.
 	numResponded, err := b.fetchNodes(ctx, httpClient, status.Nodes)
 	add := func(name string, response any, fetchErr error) {
 		if fetchErr != nil {
@@ -173,7 +175,9 @@ func (b *bundle) fetchNode(
 		switch {
 		case err != nil && p.path == "/readyz" && len(text) > 0: // the body explains why the node is not ready
 			pages[p.file] = text
-		case err != nil && strings.HasPrefix(p.path, "/debug/pprof/") && !b.profiles: // pprof is usually off
+		// Nodes usually run without --pprof, so a missing goroutine dump is reported only if the
+		// user asked for profiles.
+		case err != nil && strings.HasPrefix(p.path, "/debug/pprof/") && !b.profiles:
 		case err != nil:
 			problems = append(problems, n.Name+", "+p.file+": "+err.Error())
 		case int64(len(text)) == remaining:

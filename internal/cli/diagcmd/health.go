@@ -139,7 +139,9 @@ func healthProbes(
 	}
 	switch {
 	case addrFromEnv:
-		result["http_addr"] = "" // scripts expect this field whenever --addr is not given
+		// No HTTP port is checked, but scripts expect the JSON output to have this field whenever
+		// the --addr flag is not given.
+		result["http_addr"] = ""
 	case httpFlag || !addrFlag:
 		addr, err := dialAddress(httpAddr)
 		if err != nil {

@@ -49,9 +49,10 @@ func incrementCommand(env *cmdenv.Env, name, short string, sign int64) *cobra.Co
 				return err
 			}
 			add := func(ctx context.Context, c *client.Client, opts ...client.CallOption) error {
-				// To deduplicate retries, a counter remembers its recent writers, and each run of
-				// this command is a new writer. With an explicit request ID, the counter can forget
-				// the writer after one minute instead of ten.
+				// To deduplicate retries, a counter stores a record for each client that recently
+				// updated it. Every invocation of this command is a new client and adds a record.
+				// With an explicit request ID, the record can be dropped after one minute instead
+				// of ten.
 				id, err := c.NewRequestID()
 				if err != nil {
 					return err

@@ -26,6 +26,8 @@ type requestFlags struct {
 	explain   bool
 	condition conditionFlags
 
+	// sessionFile is the value of --session: a file that holds the token for session guarantees,
+	// such as read-your-writes, between commands.
 	sessionFile string
 }
 

@@ -63,6 +63,7 @@ func showLocation(env *cmdenv.Env, bucket string, key client.Key, l *client.Loca
 		switch {
 		case p.Owner:
 			role = "owner"
+		// Guardian marks an eligible coordinator: one of the first 2N nodes in the list.
 		case p.Guardian:
 			role = "fallback"
 		}

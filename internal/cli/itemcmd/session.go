@@ -20,9 +20,10 @@ func (f *requestFlags) addSessionFlag(cmd *cobra.Command) {
 		"keep a session token in `FILE`; commands that share the file see each other's reads and writes")
 }
 
-// runInSession resumes a session from the token in the --session file, runs call in that session,
-// and saves the updated token. It saves the token even if call fails, because a read that finds no
-// value also advances the session.
+// runInSession runs call with session guarantees, such as read-your-writes. It loads the session
+// token, which records what earlier commands read and wrote, from the --session file, and saves the
+// updated token afterward. It saves the token even if call fails, because a read that fails with
+// "not found" can also update the token.
 func (f *requestFlags) runInSession(
 	ctx context.Context, c *client.Client, opts []client.CallOption,
 	call func(context.Context, *client.Client, ...client.CallOption) error,

@@ -10,9 +10,10 @@ import (
 	"github.com/starling-db/starling/internal/shellquote"
 )
 
-// commandLine builds a starling command line to suggest to the user. verb is the subcommand, such
-// as "put". Its arguments are the item's partition key and, unless it is empty, value. commandLine
-// adds --addr, -b and --sort as needed to locate the item, followed by flags.
+// suggestedCommandLine builds a starling command line to suggest to the user. verb is the
+// subcommand, such as "put". Its arguments are the item's partition key and, unless it is empty,
+// value. suggestedCommandLine adds --addr, -b and --sort as needed to locate the item, followed by
+// flags.
 func (f *requestFlags) commandLine(verb string, key client.Key, value string, flags ...string) string {
 	arguments := []string{render.ShellQuote(key.Partition)}
 	if value != "" {
@@ -57,7 +58,7 @@ func sortKeyAdvice(ctx context.Context, env *cmdenv.Env, c *client.Client, bucke
 	}
 	for page, err := range c.Query(ctx, bucket, key.Partition, client.Range{Limit: 1}) {
 		if err != nil {
-			break // the hint is best effort
+			break // the advice is optional, so ignore the error
 		}
 		if len(page.Items) > 0 {
 			words := append([]string{"starling query"}, clusterFlags(env)...)

@@ -9,8 +9,9 @@ import (
 	"github.com/starling-db/starling/node/dynamodb/table"
 )
 
-// storedKeys converts keys from the command line to their stored form. The two differ only for the
-// number keys of a DynamoDB table, whose binary encoding cannot be typed.
+// storedKeys converts keys from the command line to their stored form. Most keys are stored as
+// typed. The exception is a key attribute of type Number in a DynamoDB table: the user types it in
+// decimal, but it is stored in a binary encoding.
 func storedKeys(ctx context.Context, c *client.Client, bucket string, keys []client.Key) ([]client.Key, error) {
 	hasNumber := func(k client.Key) bool { return encodeNumber(k.Partition) != nil || encodeNumber(k.Sort) != nil }
 	if !slices.ContainsFunc(keys, hasNumber) {
@@ -23,7 +24,7 @@ func storedKeys(ctx context.Context, c *client.Client, bucket string, keys []cli
 	}
 	schema, err := table.ParseSchema(buckets[i].Schema)
 	if err != nil {
-		return keys, nil // the bucket is not a table
+		return keys, nil // the bucket is not a DynamoDB table
 	}
 	encode := func(attributes []table.Attribute, text []byte) []byte {
 		if number := encodeNumber(text); number != nil && len(attributes) > 0 && attributes[0].Type == attr.Number {

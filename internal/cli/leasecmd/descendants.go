@@ -55,7 +55,9 @@ func listKillTargets(command int, spared []int) ([]int, error) {
 
 // signalDescendants sends signals to the user's command and to all of its descendants.
 func signalDescendants(command int, signals ...syscall.Signal) {
-	targets, _ := listKillTargets(command, nil) // on error, killDescendants retries later
+	// If listing fails, some processes miss these signals. killDescendants lists the processes
+	// again later, and kills them.
+	targets, _ := listKillTargets(command, nil)
 	for _, target := range targets {
 		for _, sig := range signals {
 			_ = syscall.Kill(target, sig) // it fails if the process has ended
@@ -65,9 +67,11 @@ func signalDescendants(command int, signals ...syscall.Signal) {
 
 // killDescendants kills and reaps the descendants of this process, except the process IDs in
 // spared. command is the process ID of the user's command. It returns the processes that are still
-// alive after killTimeout. No other goroutine may reap children during the call. A dead child then
-// stays in the process list until this function reaps it, so an empty list proves that no
-// descendant is left, even if processes keep forking.
+// alive after killTimeout.
+//
+// No other goroutine may reap children during the call. Otherwise a child could fork, exit and be
+// reaped while the processes are being listed, and the list could miss both it and the new process.
+// An unreaped child stays listed as a zombie, so an empty list proves that no descendant is left.
 func killDescendants(command int, spared []int) (survivors []int) {
 	deadline := time.Now().Add(killTimeout)
 	for {

@@ -102,11 +102,12 @@ type guard struct {
 	toWrapper *os.File // pipe to the wrapper
 	// fromWrapper receives the wrapper's messages. It is nil once the wrapper has exited.
 	fromWrapper            <-chan string
-	wrapperPID, commandPID int // process ids
+	wrapperPID, commandPID int
 	commandEnded           bool
-	// unackedStops counts the reportStopped messages that the wrapper has not yet acknowledged.
-	// Such a message makes the wrapper suspend itself, so a positive count means that the wrapper
-	// may be suspended.
+	// unackedStopReports counts the reportStopped messages that the wrapper has not yet answered
+	// with msgWrapperResumed. The guard sends reportStopped when the command is suspended, as by
+	// Ctrl-Z, and the wrapper then suspends itself too. A positive count therefore means that the
+	// wrapper may be suspended.
 	unackedStops int
 }
 
@@ -123,7 +124,9 @@ func runGuard(args []string) {
 	syscall.CloseOnExec(reports)
 	g.toWrapper, g.fromWrapper = os.NewFile(uintptr(reports), "reports"),
 		readLines(os.NewFile(uintptr(orders), "orders"))
-	catchUnlessIgnored(make(chan os.Signal, 1)) // discard signals, so that the guard outlives the command
+	// Catch and discard signals such as SIGTERM, because this process must stay alive to clean up
+	// after the user's command.
+	catchUnlessIgnored(make(chan os.Signal, 1))
 	children := make(chan os.Signal, 1)
 	signal.Notify(children, syscall.SIGCHLD)
 	order, open := <-g.fromWrapper
@@ -150,6 +153,8 @@ func runGuard(args []string) {
 	}
 }
 
+// sendReport sends one message to the lease run process. kind is a keyword such as reportStarted,
+// and detail is its argument.
 func (g *guard) sendReport(kind string, detail any) {
 	_, _ = fmt.Fprintln(g.toWrapper, kind, detail) // fails only if the lease run process has exited
 }
@@ -164,7 +169,9 @@ func (g *guard) start(command []string, wrapperGroup int) error {
 	if err := adoptOrphans(); err != nil {
 		return err
 	}
-	runtime.LockOSThread() // Linux kills the command when the thread that started it ends
+	// On Linux, the command has a parent-death signal (see commandAttr), which fires when the
+	// thread that started it exits. Lock the thread so that it lives as long as this goroutine.
+	runtime.LockOSThread()
 	attr := &syscall.ProcAttr{Env: os.Environ(), Files: []uintptr{0, 1, 2}, Sys: commandAttr(wrapperGroup)}
 	g.commandPID, err = syscall.ForkExec(path, command, attr)
 	if errors.Is(err, syscall.ENOEXEC) { // like execvp, run a script without "#!" with the shell
@@ -188,7 +195,9 @@ func (g *guard) supervise(children <-chan os.Signal) {
 		case syscall.SIGKILL:
 			return
 		case syscall.SIGTERM:
-			signalDescendants(g.commandPID, syscall.SIGTERM, syscall.SIGCONT) // a stopped process can't clean up
+			// Send SIGCONT too, because a suspended process cannot handle SIGTERM until it is
+			// resumed.
+			signalDescendants(g.commandPID, syscall.SIGTERM, syscall.SIGCONT)
 			continue
 		}
 		if g.unackedStops > 0 && g.fromWrapper != nil {
@@ -225,7 +234,7 @@ func (g *guard) handleWrapperMessage(order string, open bool) {
 }
 
 // reap collects the pending wait statuses of all child processes, including adopted orphans. If the
-// user's command has exited or stopped, reap reports that to the wrapper process.
+// user's command has exited or been suspended, reap reports that to the lease run process.
 func (g *guard) reap() {
 	for {
 		var status syscall.WaitStatus
@@ -239,7 +248,9 @@ func (g *guard) reap() {
 			g.sendReport(reportExited, uint32(status))
 		default:
 			g.unackedStops++
-			g.sendReport(reportStopped, uint32(status)>>8&0xff) // StopSignal hides SIGSTOP on the BSDs
+			// Bits 8 to 15 of the status hold the signal that suspended the command.
+			// status.StopSignal is not used, because it does not report SIGSTOP on the BSDs.
+			g.sendReport(reportStopped, uint32(status)>>8&0xff)
 		}
 	}
 }

@@ -27,7 +27,9 @@ type job struct {
 	leaseExpiry time.Time // when the lease expires
 	guardPipe   *os.File  // pipe to the guard; nil if no guard is running
 
-	signals  chan os.Signal
+	// signals queues the signals that are to be forwarded to the command.
+	signals chan os.Signal
+	// witness detects the signals that the command has already received through its process group.
 	witness  *signalWitness
 	terminal *os.File // the controlling terminal; nil if there is none
 
@@ -35,13 +37,14 @@ type job struct {
 	commandPID        int    // process id; 0 until the command has started
 	startFailure      string // why the command could not start
 	renewalMissed     bool   // the lease was not renewed in time
-	commandEnded      bool   // the command has exited, and status is its wait status
+	commandEnded      bool   // the command has exited, and waitStatus is valid
 	status            syscall.WaitStatus
 	descendantsKilled bool  // the guard has finished killing the command's descendants
 	unkilledPIDs      []int // IDs of the processes that could not be killed
 }
 
-// setLeaseExpiry sends the lease's new expiration time to the guard. It is safe for concurrent use.
+// setLeaseExpiry passes the lease's new expiration time to the guard process, which kills the
+// user's command before that time. It is safe for concurrent use.
 func (j *job) setLeaseExpiry(expires time.Time) {
 	j.mu.Lock()
 	defer j.mu.Unlock()
@@ -49,8 +52,8 @@ func (j *job) setLeaseExpiry(expires time.Time) {
 	j.sendDeadlines()
 }
 
-// setGuardPipe sets the pipe to the guard process and sends the current deadlines on it. A nil pipe
-// means that no guard is running.
+// setGuardPipe sets the pipe to the command's supervisor process (see [guard]), and sends it the
+// current deadlines for terminating the command. A nil pipe means that no guard is running.
 func (j *job) setGuardPipe(orders *os.File) {
 	j.mu.Lock()
 	defer j.mu.Unlock()
@@ -96,7 +99,9 @@ func (j *job) run(lost <-chan struct{}, command, environ []string) error {
 	lines := readLines(reports)
 	j.supervise(lost, lines)
 	j.witness.close()
-	if !j.descendantsKilled { // the lease is lost, or the guard was killed
+	// The guard process normally kills the command's descendants. If the lease was lost or the
+	// guard itself was killed, it has not done so, and this process must.
+	if !j.descendantsKilled {
 		j.unkilledPIDs = killDescendants(j.commandPID, inherited)
 	}
 	_ = guard.Process.Kill() // the guard has exited or has nothing left to do
@@ -108,8 +113,9 @@ func (j *job) run(lost <-chan struct{}, command, environ []string) error {
 	return orders.Close()
 }
 
-// supervise handles reports from the guard process and forwards signals to the command. It returns
-// when the guard has exited or the lease is lost.
+// supervise forwards signals to the user's command, and handles the status reports from the
+// command's parent process (see [guard]). It returns when the guard has exited or the lease is
+// lost.
 func (j *job) supervise(lost <-chan struct{}, reports <-chan string) {
 	var signals <-chan os.Signal // nil unless the command is running
 	var poll <-chan time.Time

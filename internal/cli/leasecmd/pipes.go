@@ -37,7 +37,9 @@ func closeInheritedPipes() {
 		if fd > syscall.Stderr {
 			_ = syscall.Close(fd) // nothing was written
 		} else if null, err := os.OpenFile(os.DevNull, os.O_RDWR, 0); err == nil {
-			_ = unix.Dup2(int(null.Fd()), fd) // keeps descriptor 0 or 1 from being reused
+			// Point stdin or stdout at /dev/null instead of closing it, so that a file opened later
+			// does not get descriptor 0 or 1.
+			_ = unix.Dup2(int(null.Fd()), fd)
 			_ = null.Close()
 		}
 	}

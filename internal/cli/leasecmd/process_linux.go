@@ -17,9 +17,9 @@ import (
 // suspended.
 const monotonicClock = unix.CLOCK_BOOTTIME
 
-// sharesProcessGroup is true on Linux: the command runs in the process group of lease run. The
-// command needs no process group of its own, because a subreaper (see adoptOrphans) can find all of
-// the command's descendants without one.
+// sharesProcessGroup reports whether the user's command runs in the same process group as "starling
+// lease run". On Linux it does. A separate group is not needed to find the command's descendants,
+// because orphaned ones are reparented to the supervising process (see adoptOrphans).
 const sharesProcessGroup = true
 
 // commandAttr returns the process attributes of the user's command. The command joins wrapperGroup,
@@ -73,8 +73,8 @@ func isStopped(pid int) bool {
 	return state == 'T'
 }
 
-// realTimeSignals returns the real-time signals, except witnessBarrierSignal and those reserved by
-// libc.
+// realTimeSignals returns the real-time signals that can be forwarded to the user's command. It
+// omits 32 to 34, which libc reserves, and witnessBarrierSignal, which lease run uses internally.
 func realTimeSignals() (signals []os.Signal) {
 	for sig := syscall.Signal(35); sig < witnessBarrierSignal; sig++ {
 		signals = append(signals, sig)
@@ -85,7 +85,8 @@ func realTimeSignals() (signals []os.Signal) {
 // ignoredSignals returns the signals that this process ignores. It reads them from /proc, because
 // signal.Ignored does not report job control signals that were already ignored at startup.
 func ignoredSignals() map[os.Signal]bool {
-	status, _ := os.ReadFile("/proc/self/status") // listChildren reports a missing /proc
+	// The error can be ignored: without /proc, listChildren fails with a clear message.
+	status, _ := os.ReadFile("/proc/self/status")
 	_, rest, _ := strings.Cut(string(status), "\nSigIgn:")
 	var mask uint64
 	_, _ = fmt.Sscanf(rest, "%x", &mask)
@@ -96,8 +97,8 @@ func ignoredSignals() map[os.Signal]bool {
 	return ignored
 }
 
-// useDefaultAction gives a signal the kernel's default action until restore is called. It makes the
-// system call directly, because signal.Reset leaves the Go runtime's handler in place.
+// setDefaultSignalAction sets the disposition of sig to SIG_DFL until restore is called. It makes
+// the system call directly, because signal.Reset leaves the Go runtime's handler in place.
 func useDefaultAction(sig syscall.Signal) (restore func(), ok bool) {
 	type action [8]uint64 // larger than struct sigaction; all zeros mean SIG_DFL
 	const maskBytes = 8
@@ -110,7 +111,7 @@ func useDefaultAction(sig syscall.Signal) (restore func(), ok bool) {
 	return func() { swap(&previous, nil) }, swap(&action{}, &previous)
 }
 
-// prepareToDie arranges for sig to terminate this process, and reports whether it succeeded. It
+// makeSignalFatal arranges for sig to terminate this process, and reports whether it succeeded. It
 // disables core dumps, because a dump of this process could overwrite the command's core file.
 func prepareToDie(sig syscall.Signal) bool {
 	_, ok := useDefaultAction(sig)

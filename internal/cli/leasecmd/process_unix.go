@@ -23,8 +23,11 @@ const monotonicClock = unix.CLOCK_MONOTONIC
 // them.
 const sharesProcessGroup = false
 
+// commandAttr returns process attributes that put the user's command in its own process group.
 func commandAttr(int) *syscall.SysProcAttr { return &syscall.SysProcAttr{Setpgid: true} }
 
+// adoptOrphans does nothing on this platform. On Linux, it makes this process the parent of its
+// orphaned descendants.
 func adoptOrphans() error { return nil }
 
 func ownExecutable() (string, error) { return os.Executable() }
@@ -57,9 +60,11 @@ func ignoredSignals() map[os.Signal]bool {
 	return map[os.Signal]bool{syscall.SIGHUP: signal.Ignored(syscall.SIGHUP)}
 }
 
+// setDefaultSignalAction always reports failure, because setting a signal's disposition to SIG_DFL
+// is implemented only on Linux.
 func useDefaultAction(syscall.Signal) (restore func(), ok bool) { return nil, false }
 
-// prepareToDie stops catching sig, and reports whether the Go runtime will let sig end the process
+// makeSignalFatal stops catching sig, and reports whether the Go runtime will let sig end the process
 // without a stack dump.
 func prepareToDie(sig syscall.Signal) bool {
 	signal.Reset(sig)

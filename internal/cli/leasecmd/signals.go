@@ -41,8 +41,9 @@ func (j *job) catchSignals() {
 }
 
 // catchIgnoredSignals starts to catch the signals that were ignored when this process started. They
-// must be forwarded too, because the user's command may install handlers for them. This method must
-// be called after the guard process has started, so that the guard inherits them as ignored.
+// must be forwarded too, because the user's command may install handlers for them. Call it only
+// after starting the command's parent process (see [guard]), so that the parent and the command
+// still inherit these signals as ignored.
 func (j *job) catchIgnoredSignals() { signal.Notify(j.signals, forwardedSignals...) }
 
 // stopCatchingSignals undoes catchSignals, so that signals can terminate this process again. It

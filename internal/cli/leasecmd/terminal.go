@@ -45,10 +45,12 @@ func (j *job) setForeground(group int) bool {
 	return unix.IoctlSetPointerInt(int(j.terminal.Fd()), unix.TIOCSPGRP, group) == nil
 }
 
-// moveCommandToForeground gives the terminal to the user's command if the command leads a separate
-// process group and this process is in the foreground. On Linux, this process must also be the
-// leader of its group. This imitates running the command directly: the command would then be that
-// leader, so calling setpgid to create a group would leave it in the foreground.
+// moveCommandToForeground makes the process group of the user's command the terminal's foreground
+// group. It does so only if the command leads its own group and this process is in the foreground.
+//
+// On Linux, this process must also lead its group. The aim is to behave as if the shell had started
+// the command in place of this process. A group leader that calls setpgid(0, 0) stays in the
+// foreground, whereas any other process moves to a new background group.
 func (j *job) moveCommandToForeground() {
 	own := processGroup(0)
 	if j.commandPID == 0 || j.commandEnded || sharesProcessGroup && own != os.Getpid() {
@@ -83,16 +85,18 @@ func (j *job) suspendWithCommand(sig syscall.Signal) {
 	session, _ := unix.Getsid(0) // cannot fail for the calling process
 	switch {
 	case sig == syscall.SIGTSTP && own == session:
-		// Our process group leads the session, so there is no shell to resume it after Ctrl+Z. The
-		// kernel normally treats such a group as orphaned and ignores Ctrl+Z. It does not do so
-		// here, because the command's parent (the guard) is in another group. Resume the command to
-		// get the same effect.
+		// This process group contains the session leader, so there is no shell that could resume it
+		// after Ctrl+Z. The kernel normally ignores Ctrl+Z for such an "orphaned" process group.
+		// This group does not count as orphaned, because the command's parent (see [guard]) is in
+		// another group of the same session. Resume the command, as if Ctrl+Z had been ignored.
 		_ = syscall.Kill(-group, syscall.SIGCONT)
 		return
 	case os.Getpid() == 1: // the init process of a container cannot stop
 		return
 	case group != own && group == j.foregroundGroup():
-		suspend(0, sig) // stop our whole group (such as a pipeline), which did not get the signal
+		// The terminal signaled only the command's process group. Suspend this process's whole
+		// group too, including any other commands of its shell pipeline.
+		suspend(0, sig)
 	default:
 		suspend(os.Getpid(), sig)
 	}
@@ -118,6 +122,8 @@ func suspend(target int, sig syscall.Signal) {
 	_ = syscall.Kill(target, sig) // a process may always signal itself
 	select {
 	case <-resumed:
-	case <-time.After(signalDeliveryTimeout): // the kernel discards the signal in an orphaned group
+	// If the process group is orphaned (no shell controls it), the kernel discards job control stop
+	// signals, and no SIGCONT follows.
+	case <-time.After(signalDeliveryTimeout):
 	}
 }

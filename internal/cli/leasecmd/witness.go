@@ -16,9 +16,10 @@ import (
 const witnessArgument = "lease-witness"
 
 const (
-	// witnessBarrierSignal is the signal that lease run sends to its witness process as a barrier:
-	// once the witness echoes it, all earlier signals have been reported. This holds because 64 is
-	// the highest signal number on Linux, and pending signals are delivered in ascending order.
+	// witnessBarrierSignal flushes the reports of the witness, a helper process that reports every
+	// signal it receives (see [signalWitness]). lease run sends it this signal and waits for the
+	// report. By then, all earlier signals have been reported, because Linux delivers pending
+	// signals in ascending order and 64 is the highest.
 	witnessBarrierSignal = syscall.Signal(64)
 	// witnessTimeout bounds the wait for the witness process to respond. After a timeout, lease run
 	// continues without a witness.
@@ -60,9 +61,10 @@ func runWitness() {
 	}
 }
 
-// startWitness starts a witness process. It returns nil if the platform needs none or the process
-// fails to start. Without a witness, the command may receive a signal twice, which is not serious
-// enough to fail the run.
+// startWitness starts the helper process that detects signals sent to the whole process group (see
+// [signalWitness]). It returns nil if the platform needs no such helper or the helper fails to
+// start. The user's command may then receive a signal twice, which is not serious enough to be an
+// error.
 func startWitness() *signalWitness {
 	if !sharesProcessGroup {
 		return nil
@@ -110,8 +112,8 @@ func (w *signalWitness) wasSentToGroup(sig syscall.Signal) bool {
 	return false
 }
 
-// readUntilBarrier records the signals that the witness reports until it echoes
-// witnessBarrierSignal.
+// readUntilBarrier reads signal numbers from the witness process and records them in w.reportTimes.
+// It returns when it reads witnessBarrierSignal, which marks the end of the pending reports.
 func (w *signalWitness) readUntilBarrier() error {
 	if err := w.reports.SetReadDeadline(time.Now().Add(witnessTimeout)); err != nil {
 		return err

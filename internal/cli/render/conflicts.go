@@ -18,6 +18,7 @@ type ConflictReport struct {
 type ConflictSample struct {
 	PartitionKey, PartitionKeyBase64, SortKey, SortKeyBase64 *string
 
+	// Truncated is set if a key was too long and has been shortened.
 	Truncated bool
 	// Detected is when the conflict was found. Discarded and Winner are the times of the losing and
 	// the winning write.

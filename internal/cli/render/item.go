@@ -35,23 +35,26 @@ type Version struct {
 }
 
 // Item is the JSON form of an item in the output of commands such as get, query, scan and export.
-// Partition and Sort hold keys that are valid UTF-8; Partition64 and Sort64 hold all other keys, in
-// base64. Only "get" and "txn get" set Found, and only "get" sets Answered and Fallbacks. Answered
-// counts the replicas that responded to the read. Fallbacks is how many of these were fallbacks for
-// an unreachable owner.
 type Item struct {
-	Bucket      string    `json:"bucket"`
-	Partition   *string   `json:"partition_key,omitempty"`
-	Partition64 *string   `json:"partition_key_base64,omitempty"`
-	Sort        *string   `json:"sort_key,omitempty"`
-	Sort64      *string   `json:"sort_key_base64,omitempty"`
-	Found       *bool     `json:"found,omitempty"`
-	Siblings    bool      `json:"siblings"`
-	Versions    []Version `json:"versions"`
-	Context     string    `json:"context,omitempty"`
-	Answered    *int      `json:"answered,omitempty"`
-	Fallbacks   *int      `json:"fallbacks,omitempty"`
-	Explain     any       `json:"explain,omitempty"`
+	Bucket string `json:"bucket"`
+	// Partition and Sort hold keys that are valid UTF-8. Partition64 and Sort64 hold all other
+	// keys, in base64.
+	Partition   *string `json:"partition_key,omitempty"`
+	Partition64 *string `json:"partition_key_base64,omitempty"`
+	Sort        *string `json:"sort_key,omitempty"`
+	Sort64      *string `json:"sort_key_base64,omitempty"`
+	// Found reports whether the item exists. Only "get" and "txn get" set it.
+	Found    *bool     `json:"found,omitempty"`
+	Siblings bool      `json:"siblings"`
+	Versions []Version `json:"versions"`
+	// Context is the encoded causal context of the read.
+	Context string `json:"context,omitempty"`
+	// Answered counts the replicas that responded to the read, and Fallbacks counts those that
+	// substituted for an unreachable owner. Only "get" sets them.
+	Answered  *int `json:"answered,omitempty"`
+	Fallbacks *int `json:"fallbacks,omitempty"`
+	// Explain is the request trace that --explain asks for.
+	Explain any `json:"explain,omitempty"`
 }
 
 // NewItem returns the JSON form of an item. It omits the values unless withValues is set.

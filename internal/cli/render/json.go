@@ -220,7 +220,8 @@ func fieldMatcher(name string) (match func(field string) bool) {
 	return func(field string) bool { return strings.EqualFold(field, name) }
 }
 
-// isEmpty reports whether an optional field is omitted: v is a zero value or an empty slice or map.
+// isEmpty reports whether v is a zero value or an empty slice or map. Optional JSON fields with
+// such values are omitted.
 func isEmpty(v reflect.Value) bool {
 	if kind := v.Kind(); kind == reflect.Slice || kind == reflect.Map {
 		return v.Len() == 0

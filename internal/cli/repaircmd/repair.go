@@ -89,7 +89,8 @@ func awaitRepair(ctx context.Context, env *cmdenv.Env, c *client.Client, t *clie
 	return showRepair(env, task)
 }
 
-// showRepair prints the results of a repair and lists the pairs that could not be compared.
+// showRepair prints the results of a repair task for each pair of nodes, and lists the pairs whose
+// replicas could not be compared.
 func showRepair(env *cmdenv.Env, task *client.Task) error {
 	t := render.NewTable("NODE", "PEER", "PARTITIONS", "DIFFERED", "REPAIRED", "REJECTED",
 		"BYTES").AlignRight(2, 3, 4, 5, 6)

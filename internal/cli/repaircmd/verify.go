@@ -153,17 +153,21 @@ func comparePair(ctx context.Context, env *cmdenv.Env, c *client.Client, p *node
 
 // jsonComparison is the JSON form of the result of repairing or verifying one pair of nodes.
 type jsonComparison struct {
-	Node               string    `json:"node"`
-	Peer               string    `json:"with"`
-	Error              string    `json:"error,omitempty"`
-	Partitions         uint64    `json:"partitions"`
-	PartitionsDiffered uint64    `json:"partitions_differed"`
-	Items              uint64    `json:"items_compared"`
-	Repaired           uint64    `json:"copies_mended"`
-	Rejected           uint64    `json:"copies_refused"`
-	Bytes              uint64    `json:"bytes"`
-	Differing          uint64    `json:"items_unlike"`
-	Keys               []jsonKey `json:"unlike,omitempty"`
+	Node               string `json:"node"`
+	Peer               string `json:"with"`
+	Error              string `json:"error,omitempty"`
+	Partitions         uint64 `json:"partitions"`
+	PartitionsDiffered uint64 `json:"partitions_differed"`
+	Items              uint64 `json:"items_compared"`
+	// Repaired counts the item replicas that were updated, and Rejected counts the repairs that
+	// either node refused. Bytes is the size of the transferred items.
+	Repaired uint64 `json:"copies_mended"`
+	Rejected uint64 `json:"copies_refused"`
+	Bytes    uint64 `json:"bytes"`
+	// Differing counts the items whose replicas differ, and Keys lists up to 100 of them. Only
+	// "starling verify" sets these fields.
+	Differing uint64    `json:"items_unlike"`
+	Keys      []jsonKey `json:"unlike,omitempty"`
 }
 
 type jsonKey struct {

@@ -14,7 +14,7 @@ import (
 	"github.com/starling-db/starling/internal/security/identity"
 )
 
-// defaultTokenValidity is the default validity period of a join token.
+// defaultJoinTokenValidity is the default validity period of a join token.
 const defaultTokenValidity = time.Hour
 
 func certTokenCommand(env *cmdenv.Env) *cobra.Command {
@@ -65,7 +65,8 @@ impersonate the new node.`,
 	return cmd
 }
 
-// newJoinToken creates a join token. The caller fills in the addresses of the nodes to contact.
+// newJoinToken creates a join token: short-lived credentials with which a new node requests its
+// certificate. The caller sets t.Addrs to the nodes that the new node should contact.
 func newJoinToken(dir, node string, hosts []string, validity time.Duration) (t identity.Ticket, err error) {
 	authority, err := loadAuthority(dir)
 	if err != nil {

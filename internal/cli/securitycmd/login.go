@@ -18,7 +18,7 @@ import (
 	"github.com/starling-db/starling/internal/security/secret"
 )
 
-// defaultTokenTTL is the default lifetime of tokens and access keys.
+// defaultAccessTokenTTL is the default lifetime of tokens and access keys.
 const defaultTokenTTL = 90 * 24 * time.Hour
 
 func loginCommand(env *cmdenv.Env) *cobra.Command {
@@ -186,7 +186,7 @@ authenticate with a certificate.`,
 	return cmd
 }
 
-// noteTokenID prints a new token's ID on stderr, because scripts read the token from stdout.
+// printTokenID prints a new token's ID on stderr, because scripts read the token from stdout.
 func noteTokenID(env *cmdenv.Env, token client.Token) {
 	if token.ID != "" {
 		env.Notef("Token ID: %s", token.ID)

@@ -34,7 +34,7 @@ A name that starts with '@' is a role. Grant permissions to the role, then grant
 	return cmd
 }
 
-// scopeFlags holds the flags that set the scope of a permission.
+// permissionScopeFlags holds the flags that set the scope of a permission.
 type scopeFlags struct{ bucket, prefix string }
 
 func (f *scopeFlags) register(cmd *cobra.Command) {
@@ -188,7 +188,8 @@ func showPermissions(env *cmdenv.Env, all []client.Grant, name string) error {
 	return nil
 }
 
-// jsonGrant is the JSON form of a granted permission or role. Roles are prefixed with '@'.
+// jsonGrant is the JSON form of a grant. To is the user or role that receives it, and Right is the
+// granted permission or role. Roles are prefixed with '@'.
 type jsonGrant struct {
 	To     string `json:"to"`
 	Right  string `json:"right"`

@@ -21,14 +21,16 @@ func applyMemoryLimit(
 		return 0, func() {}
 	}
 	budget := c.MemoryBudget(config.Bytes(limit.Bytes))
-	previous := debug.SetMemoryLimit(-1) // a negative argument only reads
+	previous := debug.SetMemoryLimit(-1) // a negative argument reads the limit without changing it
 	goLimit := "off"
 	if !hasGOMEMLIMIT {
 		// Keep the soft limit at least 25% above the heap size with full caches. If the caches
 		// alone could reach the limit, the garbage collector would run continuously.
 		debug.SetMemoryLimit(int64(max(budget.GoLimit, c.HeapTarget()+c.HeapTarget()/4)))
 	} else if soft := config.Bytes(previous); soft < budget.GoLimit {
-		budget, limit.Source = c.MemoryBudget(max(soft+soft/4, 1)), "GOMEMLIMIT" // GoLimit is 4/5 of Limit
+		// GOMEMLIMIT is lower than the soft limit that the budget assumes. A budget's soft limit is
+		// 4/5 of its total, so recompute the budget for a total of 5/4 of GOMEMLIMIT.
+		budget, limit.Source = c.MemoryBudget(max(soft+soft/4, 1)), "GOMEMLIMIT"
 	}
 	if soft := debug.SetMemoryLimit(-1); soft < math.MaxInt64 {
 		goLimit = wholeMiB(config.Bytes(soft))
@@ -49,5 +51,5 @@ func applyMemoryLimit(
 	return budget.Limit, func() { debug.SetMemoryLimit(previous) }
 }
 
-// wholeMiB formats a size, rounded up to a multiple of 1 MiB.
+// formatWholeMiB formats a size, rounded up to a multiple of 1 MiB.
 func wholeMiB(size config.Bytes) string { return ((size + 1<<20 - 1) >> 20 << 20).String() }

@@ -47,7 +47,8 @@ func startWhenResolvable(ctx context.Context, o node.Options) (*node.Node, error
 	}
 }
 
-// awaitNames returns when all names resolve. It fails at the deadline or when ctx is done.
+// awaitHostNamesResolved returns when all names resolve. It fails at the deadline or when ctx is
+// done.
 func awaitNames(
 	ctx context.Context, resolver hostResolver, names []config.HostName, deadline time.Time, log *slog.Logger,
 ) error {

@@ -131,6 +131,8 @@ func runNode(
 		running = false
 	}
 	if ctx.Err() == nil {
+		// Renew implements --wipe-and-rejoin: it deletes the data of a node that was removed from
+		// the cluster.
 		if wiped, err := n.Renew(); wiped || err != nil {
 			return wiped, err
 		}
@@ -150,7 +152,9 @@ func runNode(
 
 // startError wraps an error that prevented the node from starting.
 func startError(c config.Config, log *slog.Logger, err error) error {
-	if c.LogFormat == config.LogJSON { // a JSON log parser may drop the final plain-text error
+	// The returned error is printed as plain text, which a collector of JSON logs may drop, so log
+	// it as JSON too.
+	if c.LogFormat == config.LogJSON {
 		log.Error("failed to start node", "error", err)
 	}
 	return fmt.Errorf("failed to start node %s: %w", c.Name, err)

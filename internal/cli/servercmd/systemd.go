@@ -47,6 +47,6 @@ func (s *systemdNotifier) notify(state string) {
 
 func (s *systemdNotifier) close() {
 	if s.conn != nil {
-		_ = s.conn.Close() // datagrams are not buffered
+		_ = s.conn.Close() // datagrams are not buffered, so a failed Close loses nothing
 	}
 }

@@ -104,9 +104,9 @@ running rebalance. Restores into existing buckets cannot be canceled.`,
 		Example: `  starling task cancel n1:mwr7ndj7`,
 		Args:    cobra.ExactArgs(1),
 		RunE: env.ClientRunE(func(ctx context.Context, c *client.Client, args []string) error {
-			// A restore is canceled synchronously, so the response cannot show whether this call or
-			// an earlier one canceled it. Look up the task's state first. The result only selects
-			// the message to print, so a failed lookup is not an error.
+			// Look up the task's state before canceling it. For a restore task, CancelTask returns
+			// the state "canceled" whether this call or an earlier one canceled it. The earlier
+			// state only selects the message to print, so a failed lookup is not an error.
 			before, lookupErr := c.Task(ctx, args[0])
 			wasRunning := lookupErr == nil && before.State == client.TaskRunning
 			t, err := c.CancelTask(ctx, args[0])
