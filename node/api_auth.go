@@ -20,8 +20,8 @@ func (b *APIBackend) RequiresCredentials(ctx context.Context) bool {
 	return b.node.admission.RequiresCredentials(ctx)
 }
 
-// LookUpAccessKey returns the secrets of a valid access key. If id names none, or the connection does
-// not use TLS, it records a denial and returns an UNAUTHENTICATED status error.
+// LookUpAccessKey returns the secrets of a valid access key. If no valid key has this ID, or the
+// connection does not use TLS, it records a denial and returns an UNAUTHENTICATED status error.
 //
 // An ID is public, so the caller must verify the request's signature before it acts with the Token.
 func (b *APIBackend) LookUpAccessKey(ctx context.Context, id string) (AccessKey, error) {

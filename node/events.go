@@ -66,7 +66,9 @@ func (r *eventRouter) subscribe() {
 // onMetadataChange is called after every change to the cluster metadata.
 func (r *eventRouter) onMetadataChange() {
 	r.membership.ScheduleMetaUpdate()
-	r.topology.OnMetadataChange() // even in the same epoch: new buckets affect streaming
+	// Notify the topology manager even if the ring epoch is unchanged, because a new bucket can
+	// change which ranges this node must stream.
+	r.topology.OnMetadataChange()
 	if r.watermarkRounds.ObserveEpoch() {
 		r.wakeBlockedWork()
 		r.membership.TriggerRejoin() // the metadata may list nodes that gossip has not discovered yet
@@ -89,6 +91,7 @@ func (r *eventRouter) onGossipUpdate(peer membership.Node) {
 	if ready {
 		r.hintReplayer.Wake(peer.ID)
 	}
+	// The Document field is the hash of the peer's cluster metadata.
 	if peer.Meta.GetDocument() != r.metadataManager.Fingerprint() {
 		r.metadataFetcher.ShortenBackoff()
 	}

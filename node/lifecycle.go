@@ -84,9 +84,9 @@ func (n *Node) shutDown(ctx context.Context) {
 	n.backgroundWG.Wait()
 	n.flushArchive(ctx)
 	if n.wipeState.eligible {
-		// Record whether other nodes still need the local data. Renew (wipe and rejoin) checks the
-		// result before it wipes the directory. All writers have stopped, so the result cannot
-		// change.
+		// This node has left the cluster, and [Node.Renew] may wipe its data directory next. Record
+		// whether other nodes still need any local data, in which case Renew refuses. All writers
+		// have stopped, so the result cannot change.
 		n.wipeState.pendingHandoffReason, n.wipeState.handoffChecked = n.pendingHandoffReason(), true
 	}
 	n.metadataManager.Close()

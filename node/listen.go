@@ -41,10 +41,10 @@ func (n *Node) listen(undo *cleanupStack) (*listeners, error) {
 	for _, port := range []struct {
 		name, addr string
 		listener   *net.Listener
-		bound      *string
-		maxConns   int // connection limit of the port
-		perAddress int
-		rejected   **admission.RejectionCounter
+		bound      *string                      // receives the address that the port was bound to
+		maxConns   int                          // connection limit of the port
+		perAddress int                          // connection limit per public IP address; 0 means no limit
+		rejected   **admission.RejectionCounter // receives the port's counter of rejected connections
 	}{
 		{
 			"client", n.cfg.ClientAddr, &l.client, &n.addrs.Client, n.opts.FileLimit / 2,
@@ -97,8 +97,8 @@ func (n *Node) listen(undo *cleanupStack) (*listeners, error) {
 // chooseAdvertised derives the advertised addresses from the bound addresses.
 func (l *listeners) chooseAdvertised(bound Addrs, cfg config.Config) (err error) {
 	for _, advertise := range []struct {
-		bound, override string
-		to              *string
+		bound, override string  // the listen address, and the --*-advertise setting
+		to              *string // receives the address to advertise
 	}{
 		{bound.Client, cfg.ClientAdvertise, &l.clientAdvertise},
 		{bound.Peer, cfg.PeerAdvertise, &l.peerAdvertise},

@@ -55,7 +55,8 @@ func (m metricSource) RebuildingPartitions() (count int) {
 // watermarks, so their age says nothing about repair lag.
 func (m metricSource) Watermarks() (out []telemetry.Watermark) {
 	parts := m.n.watermarks.LocalPartitions()
-	snap := m.n.metadataManager.Snapshot() // loaded after parts, so that it includes all their groups
+	// Load the metadata after parts, so that it knows every replication group that parts refers to.
+	snap := m.n.metadataManager.Snapshot()
 	groups := snap.Groups()
 	for _, p := range parts {
 		if !slices.Contains(groups, p.Group) || p.Partition >= snap.Epoch.Partitions() ||

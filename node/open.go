@@ -101,9 +101,12 @@ func (n *Node) open(ctx context.Context, undo *cleanupStack) error {
 	if err := n.metadataManager.SetSelf(ctx, n.selfAttributes(listeners)); err != nil {
 		return err
 	}
-	// The node has not contacted any peer yet, so this uses only the metadata on disk.
+	// Wiping the data is allowed only if the node had left the cluster before this process started.
+	// No peer has been contacted yet, so the metadata here is still what was on disk. cfg.Renew is
+	// the --wipe-and-rejoin setting.
 	n.wipeState.eligible = n.cfg.Renew && leftPermanently(n.metadataManager.Snapshot(), n.id)
-	if err := n.openBackup(ctx); err != nil { // must precede the first write
+	// The backup service records changes for the archive, so it must start before the first write.
+	if err := n.openBackup(ctx); err != nil {
 		return err
 	}
 	n.openCoordinator(undo)

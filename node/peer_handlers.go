@@ -43,6 +43,7 @@ func (h peerHandlers) pushMetadata(ctx context.Context, from ring.NodeID, m *pb.
 	return &pb.PeerReply{Body: &pb.PeerReply_PushState{PushState: reply}}, err
 }
 
+// serveBootstrapRequest serves a step of the vote by which nodes form a new cluster.
 func (h peerHandlers) propose(ctx context.Context, from ring.NodeID, m *pb.PeerRequest) (*pb.PeerReply, error) {
 	reply, err := h.n.metadataManager.HandleBootstrapRequest(ctx, from, m.GetPropose())
 	return &pb.PeerReply{Body: &pb.PeerReply_Propose{Propose: reply}}, err
@@ -106,6 +107,7 @@ func (h peerHandlers) readChangeFeed(ctx context.Context, _ ring.NodeID, m *pb.P
 	return &pb.PeerReply{Body: &pb.PeerReply_ReadChanges{ReadChanges: reply}}, err
 }
 
+// uploadBackupObject uploads a backup file to the archive at a peer's request.
 func (h peerHandlers) uploadObject(ctx context.Context, from ring.NodeID, m *pb.PeerRequest) (*pb.PeerReply, error) {
 	err := h.n.backup.Uploader.UploadObject(ctx, from, m.GetUploadObject())
 	return &pb.PeerReply{Body: &pb.PeerReply_UploadObject{UploadObject: &pb.UploadObjectReply{}}}, err
@@ -122,6 +124,8 @@ func (h peerHandlers) pullAccessList(context.Context, ring.NodeID, *pb.PeerReque
 	return &pb.PeerReply{Body: &pb.PeerReply_PullAccess{PullAccess: reply}}, nil
 }
 
+// reportNodeStatus serves a ListHints request. Besides hint statistics, that request can ask for
+// this node's repair lag, health and bucket usage.
 func (h peerHandlers) listHints(_ context.Context, _ ring.NodeID, m *pb.PeerRequest) (*pb.PeerReply, error) {
 	return &pb.PeerReply{Body: &pb.PeerReply_ListHints{ListHints: h.n.admin.LocalNodeReport(m.GetListHints())}}, nil
 }
@@ -144,6 +148,8 @@ func (h peerHandlers) getTask(ctx context.Context, _ ring.NodeID, m *pb.PeerRequ
 	return &pb.PeerReply{Body: &pb.PeerReply_GetTask{GetTask: reply}}, err
 }
 
+// listUndoItems returns a page of the items that an undo task on this node has processed. An undo
+// task reverts a bucket's writes in a time window.
 func (h peerHandlers) listUndoItems(_ context.Context, _ ring.NodeID, m *pb.PeerRequest) (*pb.PeerReply, error) {
 	reply, err := h.n.admin.ListLocalUndoItems(m.GetListUndoItems())
 	return &pb.PeerReply{Body: &pb.PeerReply_ListUndoItems{ListUndoItems: reply}}, err

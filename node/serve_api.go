@@ -33,7 +33,8 @@ const (
 	// maxAPIHeaderBytes fits the longest partition key and sort key in base64url.
 	maxAPIHeaderBytes = 256 << 10
 	apiHeaderTimeout  = 5 * time.Second
-	// apiIOTimeout applies until the handler sets a request's own deadlines.
+	// apiIOTimeout is the initial read timeout of an HTTP request; the write timeout is twice as
+	// long. Handlers replace both with deadlines based on the request's own timeout.
 	apiIOTimeout = 10 * time.Second
 	// apiIdleTimeout exceeds the idle timeouts of common clients and load balancers, so that they do not
 	// send a request on a connection that the node is closing.
@@ -60,10 +61,12 @@ type APIBackend struct {
 	Memory config.MemoryBudget
 	// Hosts lists the host names under which the node accepts plaintext requests.
 	Hosts []string
-	// Bodies limits the memory of large request bodies, and Pages limits that of large responses. A
-	// request holds its body while it waits for the node's other memory pools, so sharing those
-	// pools could deadlock. Bodies and Pages are also separate from each other, so that stalled
-	// uploads cannot make a scan or watch fail.
+	// Bodies limits the memory of large request bodies. Pages limits the memory of large response
+	// pages, such as those of a scan or watch.
+	//
+	// Both are separate from the pools of the node's admission control. A request keeps its body in
+	// memory while it waits for those pools, so a shared pool could deadlock. Bodies and Pages are
+	// also separate from each other, so that stalled uploads cannot make a scan or watch fail.
 	Bodies, Pages *inflight.MemoryPool
 	// Log is the node's logger.
 	Log *slog.Logger
@@ -76,8 +79,9 @@ func (b *APIBackend) CheckAccess(ctx context.Context, route string) error {
 	return b.node.admission.CheckAccess(ctx, route, nil)
 }
 
-// CheckUpload returns an error unless the caller has a permission on at least part of a bucket. An
-// empty name matches any bucket.
+// CheckUpload is the permission check that precedes reading a large request body, when the keys in
+// the body are still unknown. It returns an error unless the caller has the given permission on at
+// least some keys of the bucket. An empty bucket name matches any bucket.
 func (b *APIBackend) CheckUpload(ctx context.Context, right pb.Right, bucket string) error {
 	return b.node.admission.CheckAccess(ctx, auth.UploadMethod, auth.Upload{Right: right, Bucket: bucket})
 }
@@ -87,7 +91,8 @@ func (b *APIBackend) CheckRequest(ctx context.Context, method string, request an
 	return b.node.admission.CheckAccess(ctx, method, request)
 }
 
-// ReserveMemory grows quota to size bytes, or fails with OVERLOADED after maxWait.
+// ReserveMemory grows quota to size bytes, taking the memory from pool. It fails with OVERLOADED if
+// the memory does not become available within maxWait.
 func (b *APIBackend) ReserveMemory(
 	ctx context.Context, pool *inflight.MemoryPool, quota *inflight.Reservation, size int64, maxWait time.Duration,
 ) error {
@@ -138,7 +143,7 @@ type apiServer struct {
 	http           *http.Server
 	conn           *inprocess.Conn
 	cancelRequests context.CancelFunc
-	running        sync.WaitGroup // the accept loop, the connections and the APIJob
+	running        sync.WaitGroup // tracks the accept loop, open connections and APIJob.Run
 }
 
 // serveAPI starts the HTTP API of n on l.

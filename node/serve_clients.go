@@ -60,7 +60,8 @@ func newClientServer(
 		}),
 		grpc.KeepaliveParams(keepalive.ServerParameters{Time: 30 * time.Second, Timeout: 10 * time.Second}),
 		grpc.WaitForHandlers(true),
-		grpc.ForceServerCodecV2(frames.NewCodec()), // lets sessions inspect messages before decoding
+		// This codec lets KV.Session streams inspect a message before decoding it.
+		grpc.ForceServerCodecV2(frames.NewCodec()),
 		grpc.StaticStreamWindowSize(int32(memory.StreamWindow)),
 		grpc.StaticConnWindowSize(clientConnWindowBytes),
 		grpc.ReadBufferSize(clientBufferBytes),

@@ -56,7 +56,9 @@ func (n *Node) becomeReady(ctx context.Context) {
 	n.membership.ScheduleMetaUpdate()
 	n.prober.AwaitPeersReady(ctx, peerWaitTimeout)
 	n.accessControl.SyncFromPeer(ctx)
-	if err := n.sharedKeys.ActivateSharedKeys(ctx, n.membership); err != nil { // clients may hold contexts sealed with a newer key
+	// Activate the shared keys before serving clients. A client may present a causal context that
+	// another node signed with a newer key.
+	if err := n.sharedKeys.ActivateSharedKeys(ctx, n.membership); err != nil {
 		n.log.Warn("failed to apply the cluster's shared keys", "error", err)
 	}
 	if !n.status.StartServingClients(func() { n.clientSrv.setServing(true) }) {

@@ -46,8 +46,8 @@ func (n *Node) openMetadata(ctx context.Context, l *listeners, undo *cleanupStac
 	return nil
 }
 
-// localData implements metadata.LocalData by combining two components that manage this node's
-// stored data.
+// localData implements metadata.LocalData. The watermark guard supplies PrepareEpochChange, and the
+// bucket reaper supplies IsBucketDeleted.
 type localData struct {
 	*watermark.Guard
 	*gc.BucketReaper
@@ -79,6 +79,7 @@ func (p metadataPeers) PushState(ctx context.Context, to ring.NodeID, req *pb.Pu
 	return reply.GetPushState(), err
 }
 
+// Propose sends a step of the vote by which nodes form a new cluster.
 func (p metadataPeers) Propose(ctx context.Context, to ring.NodeID, req *pb.Propose) (*pb.ProposeReply, error) {
 	reply, err := p.n.peers.Call(ctx, to, &pb.PeerRequest{Body: &pb.PeerRequest_Propose{Propose: req}})
 	return reply.GetPropose(), err
@@ -93,6 +94,7 @@ func (n *Node) openMetadataFetcher() {
 	n.peers.SetFetcher(n.metadataFetcher)
 }
 
+// Fingerprint returns the hash of this node's cluster metadata.
 func (p metadataPeers) Fingerprint() uint64 { return p.n.metadataManager.Fingerprint() }
 
 // Peers returns the metadata fingerprints that live nodes publish through gossip.

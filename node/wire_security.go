@@ -87,7 +87,8 @@ func (n *Node) onCertsChanged(ctx context.Context) {
 	}
 }
 
-// openAccessControl loads the access list and the shared keys, and sets up their replication.
+// openAccessControl loads the access list (users and permissions) and the cluster's shared secret
+// keys, and sets up their replication.
 func (n *Node) openAccessControl() (err error) {
 	n.accessControl, err = security.OpenAccess(security.Options{
 		Config: n.cfg, PeersAuthenticated: n.tls.peers != nil && !n.tls.peers.AllowPlaintext,

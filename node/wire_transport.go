@@ -76,10 +76,13 @@ func (l logPositions) OnPeerPosition(id transport.NodeID, process, position uint
 	l.rollback.RecordLogPosition(id, process, position)
 }
 
+// RecordedPeerLog returns the log position that this node has recorded for a peer.
 func (l logPositions) RecordedPeerLog(id transport.NodeID) *pb.RememberedLog {
 	return l.rollback.PeerLogPosition(id)
 }
 
+// OnHello is called during the handshake of a peer connection. r is the log position that the peer
+// has recorded for this node, which can reveal that this node's disk was rolled back.
 func (l logPositions) OnHello(id transport.NodeID, process uint64, r *pb.RememberedLog) {
 	l.rollback.CheckLogRollback(id, process, r)
 }

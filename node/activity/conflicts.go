@@ -10,14 +10,15 @@ import (
 	pb "github.com/starling-db/starling/proto/starling/v1"
 )
 
-// maxConflictSamples is the number of samples in a merged conflict report.
+// maxConflictSamples is the maximum number of example conflicts in a merged report.
 const maxConflictSamples = 20
 
-// conflictTotals accumulates the conflict reports of several nodes.
+// conflictTotals accumulates the conflict reports of several nodes. A conflict occurs when
+// last-write-wins discards a version that the winning write had not seen.
 type conflictTotals struct {
 	countByBucket map[string]uint64
 	samples       []*pb.ConflictSample
-	missing       []string // nodes that replied without a report
+	missing       []string // names of the nodes whose reply had no conflict report
 }
 
 func (t *conflictTotals) add(reply *pb.ReadActivityReply) {

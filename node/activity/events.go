@@ -10,7 +10,8 @@ import (
 	pb "github.com/starling-db/starling/proto/starling/v1"
 )
 
-// Bounds on the events in each buffer and in a response.
+// maxEvents limits the events in each of a Recorder's buffers and in a merged response.
+// maxMessageBytes limits the text of one event.
 const (
 	maxEvents       = 100
 	maxMessageBytes = 400

@@ -10,15 +10,15 @@ import (
 	pb "github.com/starling-db/starling/proto/starling/v1"
 )
 
-// maxUnobservedMs is the tolerance for scheduling delays. If a node's samples leave more than this
-// much of an interval uncovered, the interval is marked as partial.
+// maxUnobservedMs is how much of a chart interval a node's load samples may fail to cover before
+// the interval is marked as having partial data. It allows for scheduling delays.
 const maxUnobservedMs = 1000
 
 // Merger combines the replies of several nodes. It sums their latency histograms before it computes
 // percentiles, because percentiles cannot be averaged. It is not safe for concurrent use.
 type Merger struct {
 	intervals []*pb.ActivityInterval
-	latencies []telemetry.LatencyHistogram // one per interval
+	latencies []telemetry.LatencyHistogram // latencies[i] is the histogram of intervals[i]
 	window    Window
 	nodes     []*pb.NodeResources
 	events    []*pb.NodeEvent
@@ -51,9 +51,10 @@ func (m *Merger) Add(reply *pb.ReadActivityReply) {
 		sum := m.intervals[t.GetIndex()]
 		lengthMs := sum.GetEndMs() - m.window.startMs - int64(t.GetIndex())*m.window.stepMs
 		sum.Partial = sum.Partial || lengthMs-t.GetObservedMs() > maxUnobservedMs
-		// If the node observed only part of the interval, divide by the whole interval anyway.
-		// Other nodes may have served its clients for the rest, so extrapolating would count them
-		// twice. After a stall, the observed time exceeds the interval and is the divisor.
+		// Choose the duration by which counts are divided to get rates. If the node was running for
+		// only part of the interval, use the whole interval anyway: other nodes may have served its
+		// clients for the rest, so extrapolating would count those requests twice. If the node's
+		// process stalled, its samples can cover more than the interval, so use the time covered.
 		seconds := float64(max(t.GetObservedMs(), lengthMs)) / 1e3
 		sum.RequestRate += float64(latency.Count()+t.GetEarlyRejections()) / seconds
 		sum.FailureRate += float64(t.GetFailures()+t.GetEarlyRejections()) / seconds

@@ -14,7 +14,7 @@ type processUsage struct {
 	residentBytes uint64 // 0 if unknown
 }
 
-// numRunning counts the running recorders in this process. It exceeds one under "starling dev",
+// numRunningRecorders counts the running recorders in this process. It exceeds one under "starling dev",
 // which runs several nodes in one process.
 var numRunning atomic.Int64
 

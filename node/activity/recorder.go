@@ -17,7 +17,7 @@ import (
 // A Recorder takes a sample every sampleInterval and retains maxSamples of them, in about 2 MB.
 const (
 	sampleInterval = 10 * time.Second
-	maxRange       = 24 * time.Hour
+	maxRange       = 24 * time.Hour // how far back the samples reach
 	maxSamples     = int(maxRange / sampleInterval)
 )
 
@@ -26,13 +26,14 @@ type sample struct {
 	// endMs is the multiple of sampleInterval that is closest to the end of the sample, in Unix
 	// milliseconds. It aligns the samples of different nodes.
 	endMs int64
-	// observed is the measured length of the sample. It differs from sampleInterval after startup
-	// and after a stall.
+	// measuredDuration is the time that the sample actually covers. It differs from sampleInterval
+	// for the first sample after startup, and after the process has stalled.
 	observed  time.Duration
 	requests  telemetry.RequestTotals
 	process   processUsage
 	diskBytes uint64
-	// earlyRejections counts the requests that were shed before admission.
+	// earlyRejections counts the requests that were rejected for overload before they reached the
+	// per-request metrics. The requests field does not include them.
 	earlyRejections uint64
 }
 
@@ -63,7 +64,7 @@ type Source interface{ ActivityState() State }
 
 // Recorder holds the recent samples and events of one node. It is safe for concurrent use.
 type Recorder struct {
-	node string
+	node string // this node's name
 	now  func() time.Time
 
 	mu      sync.Mutex
@@ -147,7 +148,7 @@ func (r *Recorder) Totals(w Window) (out []*pb.ActivityTotals) {
 	return out
 }
 
-// Moments returns the samples of the last hour, oldest first.
+// Moments returns a load summary for each sample of the last hour, oldest first.
 func (r *Recorder) Moments() (out []telemetry.Moment) {
 	r.mu.Lock()
 	defer r.mu.Unlock()

@@ -8,22 +8,23 @@ import (
 )
 
 const (
-	// maxIntervals bounds the size of a reply.
+	// maxIntervals is the maximum number of intervals (chart data points) in a Window. It bounds
+	// the size of a reply.
 	maxIntervals = 90
-	// settleTime is how long after the nominal end of a sample all nodes are expected to have
-	// recorded it, despite clock skew and scheduling delays.
+	// sampleRecordingDelay is how long after a sampling period ends that all nodes are expected to
+	// have recorded their sample. It allows for clock skew and scheduling delays.
 	settleTime = 2 * time.Second
 )
 
-// steps lists the interval lengths that a Window can use. The longest must be long enough to cover
-// maxRange with at most maxIntervals intervals.
+// intervalLengths lists the interval lengths that a Window can use. The longest must be long enough
+// to cover maxRange with at most maxIntervals intervals.
 var steps = []time.Duration{sampleInterval, time.Minute, 5 * time.Minute, 20 * time.Minute}
 
 // Window is a period divided into at most maxIntervals intervals of equal length. Each interval
 // excludes its start and includes its end. The end of the window may cut the last interval short.
 type Window struct{ startMs, endMs, stepMs int64 }
 
-// NewWindow returns a window of about lengthMs milliseconds. The window ends at least settleTime
+// NewWindow returns a window of about lengthMs milliseconds. The window ends at least sampleRecordingDelay
 // before now, so that all nodes have recorded its last sample. Intervals start at multiples of
 // their length, so that they stay the same from one call to the next.
 func NewWindow(now time.Time, lengthMs int64) (Window, error) {

@@ -61,7 +61,8 @@ func (s *securityHandler) ChangeRights(
 	return nil, rpcerr.FromBucketError(err)
 }
 
-// ChangeKeys rotates the cluster's shared key.
+// ChangeKeys rotates the secret key that all nodes share to encrypt gossip and to sign bearer
+// tokens and causal contexts.
 func (s *securityHandler) ChangeKeys(context.Context, *pb.ChangeKeysRequest) (*pb.ChangeKeysResponse, error) {
 	activeAt, oldRejectedAt, err := s.keys.RotateKeys()
 	if errors.Is(err, auth.ErrRotationInProgress) {

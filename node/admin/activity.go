@@ -130,9 +130,9 @@ func (s *activityHandler) localLoad(w activity.Window, q *pb.ConflictQuery) *pb.
 	return &pb.ReadActivityReply{Intervals: s.recorder.Totals(w), Resources: r, Conflicts: s.localConflicts(q)}
 }
 
-// lastFullRepair returns the highest repair lag among this node's partitions that have a low
-// watermark, or nil if there are none. A partition without a low watermark has no repair to date
-// from, so it is counted in unrepaired instead.
+// lastFullRepair returns the highest repair lag among this node's partitions, or nil if none has
+// ever been fully repaired. Partitions that have never been repaired (their low watermark is zero)
+// do not contribute to ageMs; unrepaired is their number.
 func (s *activityHandler) lastFullRepair() (ageMs *int64, unrepaired uint32) {
 	for _, l := range s.statusHandler.partitionLags(nil) { // highest lag first
 		p := antientropy.GroupPartition{Group: int(l.GetColumn()), Partition: int(l.GetPartition())}

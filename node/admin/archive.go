@@ -102,9 +102,9 @@ func (s *backupHandler) recentArchiveCheck(ctx context.Context) *pb.ArchiveCheck
 	return s.backup.Monitor.Check(ctx)
 }
 
-// addArchiveCheck adds the result of an archive check to out. The restorable time range in out is
-// based only on what the nodes report to have uploaded. addArchiveCheck corrects it with the most
-// recent range that the check found to be restorable.
+// addArchiveCheck adds the result of a check of the backup archive's contents to out. On entry, the
+// restorable time range in out (FromMs to UntilMs) reflects only what the nodes report having
+// uploaded. addArchiveCheck corrects it with the latest range that the check found restorable.
 func addArchiveCheck(out *pb.DescribeArchiveResponse, check *pb.ArchiveCheck) {
 	out.Check = check
 	if check.GetCheckedMs() == 0 || check.GetError() != "" {

@@ -190,9 +190,10 @@ func (s *topologyHandler) describeBlockers(ctx context.Context, snap *metadata.S
 	return out
 }
 
-// recordBucketWarnings returns a warning if the plan leaves too few nodes for the internal bucket
-// of transaction records. Package ring also warns, but mentions only the replication factor.
-// Internal buckets are not listed, so the operator could not tell which bucket is meant.
+// transactionBucketWarnings returns a warning if the planned rebalance leaves fewer nodes than the
+// replication factor of the internal bucket that stores transaction records. Package ring warns
+// about this too, but does not name the bucket. The operator could not find it, because bucket
+// listings omit internal buckets.
 func recordBucketWarnings(snap *metadata.Snapshot, joint *ring.Epoch) []string {
 	b, ok := snap.TransactionRecords()
 	if !ok {

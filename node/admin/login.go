@@ -85,7 +85,9 @@ func (s *securityHandler) RevokeToken(
 		return nil, loginRPCError(err)
 	}
 	admission.AuditTokenID(ctx, id)
-	if err := s.state.EnableTokenRevocation(ctx); err != nil { // older nodes would keep accepting the token
+	// Revocation must first be enabled for the whole cluster, because nodes of an older release
+	// would keep accepting the token.
+	if err := s.state.EnableTokenRevocation(ctx); err != nil {
 		return nil, rpcerr.FromBucketError(fmt.Errorf("the token was not revoked: %w; "+
 			"to invalidate all of the user's tokens instead, change or remove the user's password", err))
 	}
@@ -103,6 +105,8 @@ func (s *securityHandler) SetPassword(
 	if err != nil {
 		return nil, err
 	}
+	// Expires is set only if the caller authenticated with a token. Such a caller must also supply
+	// its current password, which is in the Present field.
 	if !caller.Expires.IsZero() {
 		if req.GetPresent() == "" {
 			return nil, errForbidden(
@@ -136,7 +140,7 @@ func (s *securityHandler) authorizeCredentialChange(
 	return caller, logins, err
 }
 
-// awaitFirstKey waits briefly for the shared key that signs tokens. A new cluster creates that key
+// awaitTokenSigningKey waits briefly for the shared key that signs tokens. A new cluster creates that key
 // only after it has become ready.
 func (s *securityHandler) awaitFirstKey(ctx context.Context) {
 	ctx, cancel := context.WithTimeout(ctx, 2*time.Second)

@@ -11,8 +11,8 @@ import (
 	"github.com/starling-db/starling/ring"
 )
 
-// maxFailureReasons caps the failure reasons that a node reports. The reasons that affect the
-// fewest partitions are dropped.
+// maxFailureReasons caps the number of distinct reasons that a node reports for failed periodic
+// repairs. The reasons that affect the fewest partitions are dropped.
 const maxFailureReasons = 16
 
 // repairFailureReasons maps a partition to the reason why its watermark rounds (periodic repairs
@@ -87,7 +87,8 @@ func (s *statusHandler) nodeLag() *pb.NodeLag {
 	return out
 }
 
-// groupFailureReasons groups partitions by failure reason, largest group first.
+// groupFailureReasons groups partitions by the reason why their periodic repair fails. Each
+// pb.Setback holds one reason and its partitions; the one with the most partitions comes first.
 func groupFailureReasons(reasons repairFailureReasons) []*pb.Setback {
 	byReason := make(map[string][]antientropy.GroupPartition)
 	for p, w := range reasons {
@@ -135,9 +136,9 @@ func (s *statusHandler) LagWarnings() (out []string) {
 		out = append(out, severityName(f.GetSeverity())+": "+findingText(f))
 		unexplained = unexplained || f.GetKind() == pb.LagFinding_KIND_WATERMARK && f.GetWhy() == ""
 	}
-	// If another node leads the periodic repair of the lagging partition, this node does not know
-	// why that repair fails. Report instead why the repairs that this node leads are failing,
-	// because the cause may be the same.
+	// Only the node that leads a partition's periodic repair knows why it fails. A lag warning
+	// therefore has no reason if another node is the leader. In that case, add the most common
+	// failure of the repairs that this node leads, because the cause may be the same.
 	if unexplained && lag.GetSetback() != "" {
 		out = append(out, fmt.Sprintf(
 			"periodic repair (watermark rounds) is failing for %d partitions that this node coordinates: %s",

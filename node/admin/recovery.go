@@ -77,7 +77,7 @@ func (s *topologyHandler) startRecovery(ctx context.Context, names []string) ([]
 	}
 	isSurvivor := func(id ring.NodeID) bool { return slices.Contains(survivors, id) }
 	if !slices.ContainsFunc(snap.Voters(), func(id ring.NodeID) bool { return !isSurvivor(id) }) {
-		return s.state.UnsafeRecover(ctx, survivors) // already recovered
+		return s.state.UnsafeRecover(ctx, survivors) // every voter is a survivor, so recovery has already run
 	}
 	for _, id := range survivors {
 		if id == s.self {

@@ -22,9 +22,8 @@ import (
 const (
 	// maxConcurrentPairs is the number of node pairs that are repaired concurrently.
 	maxConcurrentPairs = 4
-	// partitionsPerBatch is the number of partitions that a pair repairs between progress updates.
-	// If the task is canceled, the node that runs a pair's session is not notified and finishes its
-	// current batch.
+	// partitionsPerBatch is the number of partitions that a pair of nodes repairs between progress
+	// updates. Canceling the task does not notify the pair, so its current batch still finishes.
 	partitionsPerBatch = 16
 	// repairBatchTimeout bounds one batch. It is long because a node may have lost a lot of data.
 	repairBatchTimeout = time.Hour

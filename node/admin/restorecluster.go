@@ -24,7 +24,7 @@ func (s *backupHandler) RestoreCluster(
 	if req.GetAtMs() < 0 {
 		return nil, rpcerr.Invalid(pb.Reason_REASON_INVALID_ARGUMENT, "the restore time must not be negative")
 	}
-	s.buckets.RefreshMetadata(ctx) // an earlier call may have gone to another node
+	s.buckets.RefreshMetadata(ctx) // an interrupted attempt may have created buckets through another node
 	if err := s.state.Snapshot().CheckFeature(metadata.FeatureCheckedRestore); err != nil {
 		return nil, archiveRPCError(err)
 	}
@@ -54,7 +54,8 @@ func (s *backupHandler) RestoreCluster(
 			return nil, errRestorePartiallyStarted(err)
 		}
 	}
-	if len(out.GetUsers()) > 0 { // after the buckets, because grants refer to their new IDs
+	// Import the users only after creating the buckets, because grants refer to the new bucket IDs.
+	if len(out.GetUsers()) > 0 {
 		if _, err := s.access.Manager().Import(p.Users, true); err != nil {
 			return nil, errRestorePartiallyStarted(rpcerr.FromBucketError(err))
 		}
@@ -105,11 +106,12 @@ func (s *backupHandler) previewBuckets(
 	return targets, nil
 }
 
-// maxOccupiedListBytes bounds the list of occupied buckets in an error, in bytes.
+// maxOccupiedListBytes limits the part of an error message that lists the existing buckets that
+// prevent a restore.
 const maxOccupiedListBytes = 1500
 
-// previewUsers checks that the caller may add the users of a plan, and records in out how many
-// grants and passwords would be imported, with any warnings.
+// previewUsers checks that the caller may import the archived users in the restore plan p. It
+// records in out how many grants and passwords would be imported, with any warnings.
 func (s *backupHandler) previewUsers(
 	ctx context.Context, req *pb.RestoreClusterRequest, p *backup.ClusterPlan, out *pb.RestoreClusterResponse,
 ) error {

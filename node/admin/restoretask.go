@@ -110,8 +110,8 @@ func restoreToTaskProto(r *metadata.RestoreRecord, progress []*pb.RestoreProgres
 	return t
 }
 
-// awaitRestoreTask returns the task of a restore once it differs from the version that the caller
-// knows, or when the requested wait is over.
+// awaitRestoreTask is a long poll for the status of a restore. It returns when the task's Version,
+// which grows with its progress, differs from req.KnownVersion, or when the requested wait is over.
 func (s *taskHandler) awaitRestoreTask(ctx context.Context, req *pb.GetTaskRequest) (*pb.GetTaskResponse, error) {
 	ctx, cancel := s.longPollContext(ctx, req)
 	defer cancel()

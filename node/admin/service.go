@@ -41,7 +41,8 @@ import (
 // Service implements the Cluster gRPC service on the client port. Each RPC belongs to exactly one of
 // the embedded handlers.
 type Service struct {
-	// Opting out of the generated default methods makes an RPC without a handler a compile error.
+	// Embedding UnsafeClusterServer instead of UnimplementedClusterServer makes an RPC without a
+	// handler a compile error.
 	pb.UnsafeClusterServer
 
 	*statusHandler
@@ -72,7 +73,8 @@ type Options struct {
 	Faults    *fault.Injector
 	Activity  *activity.Recorder
 
-	// Transactions reports stuck locks and records.
+	// Transactions supplies, for status reports, the number of item locks and transaction records
+	// that transaction recovery has failed to clean up.
 	Transactions *transaction.Manager
 
 	// Membership and topology.
@@ -91,7 +93,7 @@ type Options struct {
 	WatermarkRounds *repair.Rounds
 	Watermarks      *watermark.Table
 	Backup          *backup.Service
-	Undo            *undo.Runner
+	Undo            *undo.Runner // runs the tasks that revert a bucket's writes in a time window
 
 	// Security. Certs is nil if the node has no certificates.
 	Access         *security.Access

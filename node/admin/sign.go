@@ -40,6 +40,8 @@ func (s *securityHandler) Sign(ctx context.Context, req *pb.SignRequest) (*pb.Si
 			Message: "certificate renewal requires a valid node certificate",
 		}
 	}
+	// The name of a removed node may be reused only with a join token, whose certificate is
+	// short-lived. A certificate with a longer lifetime belongs to the removed node itself.
 	if s.isRemovedNodeName(c.Identity.Name) &&
 		c.PeerCert.NotAfter.Sub(c.PeerCert.NotBefore) > certs.MaxTokenTTL+identity.MaxClockSkew {
 		return nil, &rpcerr.Fault{Code: codes.PermissionDenied, Reason: pb.Reason_REASON_FORBIDDEN,

@@ -31,12 +31,12 @@ const (
 
 // rebalanceOutage describes the unreachable members during a rebalance.
 type rebalanceOutage struct {
-	epoch   *ring.Epoch
-	quorums []ring.Quorums
+	epoch   *ring.Epoch    // holds the ring layouts before and after the rebalance
+	quorums []ring.Quorums // each combination of replication group, R and W in use
 	// down is the set of unreachable members, and declaredDead is the set that operators declared
 	// dead.
 	down, declaredDead map[ring.NodeID]bool
-	departed           map[ring.NodeID]metadata.Departure
+	departed           map[ring.NodeID]metadata.Departure // nodes that are out of the ring
 }
 
 // remedies returns the operator action for each unreachable node that blocks the rebalance. blocked
@@ -57,9 +57,9 @@ func (o rebalanceOutage) remedies(blocked []ring.Block) map[ring.NodeID]remedy {
 	return out
 }
 
-// blockingNodes returns the unreachable nodes that keep the commit condition b from being met. It
-// returns nil if the reachable owners can meet b. If restarting the nodes that stay in the ring
-// would be enough, it omits the nodes that are leaving.
+// blockingNodes returns the unreachable nodes that the rebalance needs in order to meet b, one of
+// its conditions for committing. It returns nil if the reachable owners are enough. If restarting
+// the nodes that stay in the ring would be enough, it omits the nodes that are leaving.
 func (o rebalanceOutage) blockingNodes(b ring.Block) []ring.NodeID {
 	down := o.filterDown(b.Missing)
 	shortfall := b.Need - b.Have - (len(b.Missing) - len(down))
@@ -114,8 +114,8 @@ func (o rebalanceOutage) remedyFor(id ring.NodeID, ifLeaving remedy) remedy {
 	return ifLeaving
 }
 
-// adviceForBlockers returns instructions for the operator, one line per remedy, for the unreachable
-// nodes that block the rebalance in joint epoch e.
+// adviceForBlockers returns instructions for the operator about the unreachable nodes that block a
+// rebalance, one line per [remedy]. e holds the ring layouts before and after the rebalance.
 func (s *topologyHandler) adviceForBlockers(
 	snap *metadata.Snapshot, e *ring.Epoch, quorums []ring.Quorums, blocked []ring.Block,
 ) []string {

@@ -124,14 +124,16 @@ func (s *statusHandler) nodeStatus(snap *metadata.Snapshot, id ring.NodeID, hint
 	return out
 }
 
-// httpAddr returns the address of a node's HTTP port. A node omits the host from its gossip
-// metadata if that metadata is too large. In that case httpAddr uses stored, the address in the
-// cluster metadata.
+// httpAddr returns the address of a node's HTTP port, given its gossiped attributes a. If a node's
+// attributes exceed gossip's size limit, it leaves the host out of this address. httpAddr then uses
+// the stored argument, which is the address from the cluster metadata.
 func httpAddr(a metadata.NodeAttributes, stored string) string {
 	if a.HTTPAddr != "" && nodehttp.Host(a.HTTPAddr) == "" {
 		a.HTTPAddr = cmp.Or(stored, a.HTTPAddr)
 	}
-	return nodehttp.Addr(a.HTTPAddr, a.ClientAddr, a.PeerAddr) // older nodes advertise their listen address
+	// Nodes of older releases advertise their listen address, whose host may be unspecified. Addr
+	// then takes the host from the client or peer address.
+	return nodehttp.Addr(a.HTTPAddr, a.ClientAddr, a.PeerAddr)
 }
 
 // unavailableReason returns why this node rejects some or all requests, or "" if it accepts them.
@@ -181,7 +183,8 @@ func (s *statusHandler) Ring(_ context.Context, req *pb.RingRequest) (*pb.RingRe
 	return resp, nil
 }
 
-// Locate returns the preference list of a key. During a rebalance it covers both layouts.
+// Locate returns the preference list of a key. During a rebalance, the list covers both the old and
+// the new ring layout.
 func (s *statusHandler) Locate(ctx context.Context, req *pb.LocateRequest) (*pb.LocateResponse, error) {
 	b, err := s.buckets.Bucket(ctx, req.GetBucket())
 	if err != nil {

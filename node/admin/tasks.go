@@ -35,7 +35,7 @@ type taskHandler struct {
 	cfg            config.Config
 	self           ring.NodeID
 	log            *slog.Logger
-	stopping       context.Context
+	stopping       context.Context // canceled when the node begins to shut down
 	clock          *causal.Clock
 	tasks          *task.Registry
 	state          *metadata.Manager

@@ -44,7 +44,8 @@ type topologyHandler struct {
 	rangeStreamer  *transfer.Mover
 }
 
-// StageChanges validates and stages topology changes, or withdraws staged ones.
+// StageChanges validates topology changes and records them in the cluster metadata as pending
+// ("staged"), or withdraws pending ones. Nothing moves until ApplyChanges is called.
 func (s *topologyHandler) StageChanges(
 	ctx context.Context, req *pb.StageChangesRequest,
 ) (*pb.StageChangesResponse, error) {

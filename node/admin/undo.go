@@ -46,7 +46,8 @@ func (s *taskHandler) StartUndo(ctx context.Context, req *pb.StartUndoRequest) (
 	}
 	s.undoMu.Lock()
 	defer s.undoMu.Unlock()
-	// This node may have started a task while the others were replying.
+	// List the local tasks again under the lock, because this node may have started one while
+	// ListTasks was waiting for the other nodes.
 	tasks := append(s.LocalTasks().GetTasks(), all.GetTasks()...)
 	if running, err := findRunningUndo(tasks, arguments); running != nil || err != nil {
 		window.Close()
@@ -86,11 +87,13 @@ func (s *taskHandler) validateUndo(b *metadata.Bucket, req *pb.StartUndoRequest,
 
 func formatUTC(t time.Time) string { return t.UTC().Format("2006-01-02T15:04:05.999Z") }
 
-// undoApplyArgument is the task argument of an undo that is not a dry run.
+// undoApplyArgument is the task argument that marks an undo task as really reverting writes. A dry
+// run lacks it.
 var undoApplyArgument = task.Argument{Name: "apply", Value: "true"}
 
-// undoArguments describes an undo, with the bucket first. The key prefix appears as a hash, because
-// permission to list tasks does not imply permission to read keys.
+// undoArguments returns the arguments that task listings show for an undo task. The bucket comes
+// first, as undosConflict requires. The key prefix appears as a hash, because permission to list
+// tasks does not imply permission to read keys.
 func undoArguments(b *metadata.Bucket, req *pb.StartUndoRequest, from, to time.Time) []task.Argument {
 	out := []task.Argument{
 		{Name: "bucket", Value: b.Name}, {Name: "from", Value: formatUTC(from)}, {Name: "to", Value: formatUTC(to)},
@@ -147,10 +150,11 @@ func errConflictingUndo(t *pb.Task) error {
 		t.GetId())
 }
 
-// awaitExclusiveUndo returns nil once no conflicting undo runs on a reachable node. Each task is
-// visible in ListTasks before it runs this check, so if two start concurrently, at least one sees
-// the other. If the other task is older, this task fails. If the other task is newer, this task
-// waits for it to end, because the newer task may have passed its own check.
+// awaitExclusiveUndo returns nil once the undo task id is the only one that writes to its bucket,
+// as far as the reachable nodes report. Each task is visible in ListTasks before it runs this
+// check, so if two start concurrently, at least one sees the other. If the other task is older,
+// this task fails. If the other task is newer, this task waits for it to end, because the newer
+// task may already have passed its own check and be writing.
 func (s *taskHandler) awaitExclusiveUndo(ctx context.Context, id string, arguments []task.Argument) error {
 	own, err := s.tasks.Get(id)
 	if err != nil || !slices.Contains(arguments, undoApplyArgument) {

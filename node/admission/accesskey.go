@@ -7,7 +7,8 @@ import (
 	"github.com/starling-db/starling/internal/security/tlsconn"
 )
 
-// signedRequestTarget is the audit log's target for a request whose access key or signature was rejected.
+// signedRequestTarget is the value of the audit log's "target" field when an access key or a
+// request signature is rejected. Signed requests arrive through the DynamoDB API.
 const signedRequestTarget = "DynamoDB"
 
 // LookUpAccessKey returns the valid access key with the given ID. If there is none, or the connection

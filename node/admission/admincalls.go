@@ -12,10 +12,11 @@ import (
 	pb "github.com/starling-db/starling/proto/starling/v1"
 )
 
-// maxPreAuthRequestBytes is the largest administrative request that is decoded before the caller is
-// authorized. Decoding comes first because some permissions depend on the request's content, and
-// the audit entry of a refused call names its target. The size is limited because a decoded message
-// can take a hundred times its encoded size in memory.
+// maxPreAuthRequestBytes is the size up to which an administrative request is decoded before the
+// caller's permissions are checked. Small requests are decoded first for two reasons: some
+// permissions depend on the request's content, and the audit entry of a refused call names the
+// bucket or user in the request. The size is limited because a decoded message can take a hundred
+// times its encoded size in memory.
 const maxPreAuthRequestBytes = 64 << 10
 
 // ClusterServiceDesc returns the Cluster service descriptor with its handlers wrapped, so that a
@@ -62,9 +63,10 @@ func (g *Gate) receiveAdminRequest(ctx context.Context, method string, req any, 
 	return nil
 }
 
-// authorizeRequestSize checks whether a request of size bytes may be decoded. A small request
-// always may. A large one may only if the method's permission does not depend on the request's
-// content, and the caller has that permission. For all other methods, valid requests are small.
+// authorizeRequestSize returns an error unless an administrative request of size bytes may be
+// decoded. Requests up to maxPreAuthRequestBytes always pass. For a larger request, the caller's
+// permission must be checked without decoding. That works for methods that need a cluster-wide
+// permission. The other methods have no valid requests that large, so the request is rejected.
 func (g *Gate) authorizeRequestSize(ctx context.Context, user, method string, size int) error {
 	if size <= maxPreAuthRequestBytes {
 		return nil

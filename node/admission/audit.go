@@ -129,7 +129,7 @@ func isReadOnly(req any) bool {
 	case *pb.StartUndoRequest:
 		return !r.GetApply()
 	case *pb.CompareRequest:
-		return r.GetLook()
+		return r.GetLook() // Look compares replicas without repairing them
 	case *pb.SignRequest:
 		return len(r.GetPublicKey()) == 0
 	}
@@ -159,7 +159,7 @@ func (g *Gate) audit(ctx context.Context, method string, req any, err error) {
 
 // writeAuditEntry writes the entry of one call. result holds the attributes of its outcome.
 func (g *Gate) writeAuditEntry(ctx context.Context, level slog.Level, method string, req any, result ...any) {
-	event, target := method, "" // an HTTP route
+	event, target := method, "" // an HTTP route is logged as is; a gRPC method is shortened below
 	if strings.HasPrefix(method, "/") {
 		event = path.Base(method)
 	}

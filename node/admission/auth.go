@@ -56,8 +56,9 @@ func (g *Gate) RequiresCredentials(ctx context.Context) bool {
 type internalKey struct{}
 
 // InternalContext returns a context whose in-process calls skip authentication and authorization.
-// Their caller is "node:NAME", which is not a valid user name. Concurrency limits still apply, and
-// so does RequireUser: the node cannot issue credentials or grants.
+// The calls are attributed to "node:NAME", which cannot collide with a user name. They are still
+// subject to concurrency limits. They also fail [Gate.RequireUser], so they cannot issue
+// credentials or grant permissions.
 func (g *Gate) InternalContext(ctx context.Context) context.Context {
 	return context.WithValue(context.WithValue(ctx, internalKey{}, true), callerKey{}, "node:"+g.opts.NodeName)
 }

@@ -128,7 +128,7 @@ func (l *LimitListener) removeLocked(c *trackedConn) {
 type trackedConn struct {
 	net.Conn
 	listener   *LimitListener
-	publicAddr netip.Addr // see publicRemoteAddr
+	publicAddr netip.Addr // the remote IP address if it is public, and zero otherwise
 	// lastActive is the monotonic time of the last read or write.
 	lastActive       atomic.Int64
 	established      atomic.Bool // the client has sent data; see updateEstablished

@@ -38,17 +38,20 @@ import (
 // Gate performs admission control for gRPC calls (including those multiplexed on Session streams),
 // HTTP requests and writes forwarded by other nodes. It is safe for concurrent use.
 type Gate struct {
-	opts                   Options
-	inFlightLimiter        *inflight.Gate
-	userLimits             *inflight.UserLimiter // per-user concurrency limits
-	undecodedRequestPool   *inflight.MemoryPool  // memory for large requests that have not been decoded yet
-	forwardedPool          *inflight.MemoryPool  // see config.MemoryBudget.Forwarded
-	peerReadPool           *inflight.MemoryPool  // see config.MemoryBudget.PeerReplies
-	waitingRequests        *inflight.Gate        // see config.MemoryBudget.WaitingRequests
-	waitingForwarded       *inflight.Gate        // see maxWaitingForwardedBytes
-	smallRequests          *inflight.Gate        // see config.MemoryBudget.SmallRequests
-	adaptiveLimit          *adaptive.Limiter     // adaptive concurrency limit for short requests
+	opts                 Options
+	inFlightLimiter      *inflight.Gate        // enforces --max-in-flight and --max-in-flight-bytes
+	userLimits           *inflight.UserLimiter // per-user concurrency limits
+	undecodedRequestPool *inflight.MemoryPool  // memory for large requests that have not been decoded yet
+	forwardedPool        *inflight.MemoryPool  // memory for large writes that other nodes have forwarded
+	peerReadPool         *inflight.MemoryPool  // memory for large items that are read for other nodes
+	waitingRequests      *inflight.Gate        // limits the large requests that wait to be received
+	waitingForwarded     *inflight.Gate        // limits the forwarded writes that wait for forwardedPool
+	smallRequests        *inflight.Gate        // limits the total size of values up to LargeMessageBytes
+	adaptiveLimit        *adaptive.Limiter     // concurrency limit for single-item requests with small values
+	// denials logs periodic summaries of denied calls. dryRunDenials does the same for allowed
+	// calls that would be denied if TLS were required.
 	denials, dryRunDenials denialLog
+	// refusalLogLimiter limits the individual audit entries for refused administrative calls.
 	refusals               refusalBudget
 	numWaitChangeCalls     atomic.Int64 // WaitChange calls in flight
 	numShed, lastShedNanos atomic.Int64 // count of overload rejections, and the last one's Unix time in ns
@@ -189,8 +192,9 @@ func (g *Gate) Enter(ctx context.Context, method string, req any) (_ context.Con
 	}, nil
 }
 
-// CheckAccess authenticates and authorizes a call without admitting it. It is for read-only
-// requests whose result is already available, and which therefore need no admission slot.
+// CheckAccess authenticates and authorizes a call. Unlike Enter, it applies no concurrency limit
+// and sets no deadline. It serves early permission checks, and reads whose result is already
+// available.
 func (g *Gate) CheckAccess(ctx context.Context, method string, req any) error {
 	ctx, err := g.authorize(ctx, method, req)
 	if err == nil {
@@ -340,7 +344,8 @@ const (
 	initialAdaptiveLimit = 256
 )
 
-// MaxSmallValueBytes is the largest value size for which a single-item request counts as short.
+// MaxSmallValueBytes is the largest value size for which a single-item request is subject to the
+// adaptive concurrency limit; see isShortRequest.
 const MaxSmallValueBytes = 64 << 10
 
 // isShortRequest reports whether a request is a single-item operation with a small value. Such
@@ -351,9 +356,9 @@ func isShortRequest(op string, size int) bool {
 			op == "increment")
 }
 
-// maxReplyMargin caps the reply margin: the node times a request out up to this long before the
-// caller's deadline. The timeout error reports how far the request got, and the margin lets that
-// error arrive while the caller is still waiting.
+// maxReplyMargin is the most by which the node's deadline for a request precedes the caller's. The
+// node's timeout error reports how far the request got. Timing out early lets that error arrive
+// while the caller is still waiting.
 const maxReplyMargin = 25 * time.Millisecond
 
 // WithRequestDeadline returns a context that expires shortly before the deadline of ctx, or after
@@ -361,10 +366,10 @@ const maxReplyMargin = 25 * time.Millisecond
 func (g *Gate) WithRequestDeadline(ctx context.Context) (context.Context, context.CancelFunc) {
 	deadline, ok := ctx.Deadline()
 	if ok {
-		// Clamp the margin at zero. If the deadline has already passed, the margin would be
-		// negative and give the child context a later deadline than its parent. The child would
-		// then rely on the parent to expire. But on a Session stream, the parent only reports a
-		// deadline and never expires (see Call.ReportedDeadline).
+		// Never move the deadline later, as a negative margin would if the deadline has already
+		// passed. A child context with a later deadline than its parent's waits for the parent to
+		// expire. On a KV.Session stream the parent never does: it reports a deadline but has no
+		// timer (see Call.ReportedDeadline).
 		deadline = deadline.Add(-max(0, min(time.Until(deadline)/10, maxReplyMargin)))
 	} else {
 		deadline = time.Now().Add(g.opts.RequestTimeout)

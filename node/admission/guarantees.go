@@ -6,14 +6,15 @@ import (
 	pb "github.com/starling-db/starling/proto/starling/v1"
 )
 
-// GuaranteesServiceDesc is like KVServiceDesc for the Guarantees service.
+// GuaranteesServiceDesc is like KVServiceDesc for the Guarantees service, which provides session
+// guarantees such as read-your-writes.
 func (g *Gate) GuaranteesServiceDesc() *grpc.ServiceDesc {
 	return g.dataServiceDesc(pb.Guarantees_ServiceDesc)
 }
 
-// unwrapGuaranteed returns the KV method and request that a Guarantees call wraps. The call then
-// gets the same permissions, limits and metrics as the plain KV call. Other calls are returned
-// unchanged.
+// unwrapSessionGuarantee returns the KV method and request inside a call to the Guarantees service,
+// which adds session guarantees such as read-your-writes to KV requests. The call then gets the
+// same permissions, limits and metrics as the plain KV call. Other calls are returned unchanged.
 func unwrapGuaranteed(method string, req any) (string, any) {
 	wrapper, _ := req.(*pb.GuaranteedRequest)
 	switch r := wrapper.GetRequest().(type) {

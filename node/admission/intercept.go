@@ -30,8 +30,8 @@ func (g *Gate) UnaryInterceptor(
 // through Enter and cancels it at shutdown, since the stream might otherwise never end. Streams
 // have no overall deadline; their handlers set one per operation.
 //
-// Session streams are only authenticated here. A session admits each of its calls itself and drains
-// them at shutdown.
+// A KV.Session stream multiplexes many calls, and is only authenticated here. Its handler passes
+// each call through admission control and drains the calls at shutdown.
 func (g *Gate) StreamInterceptor(
 	srv any, stream grpc.ServerStream, info *grpc.StreamServerInfo, handle grpc.StreamHandler,
 ) error {
@@ -64,8 +64,8 @@ type gatedStream struct {
 	ctx        context.Context // canceled when the stream ends or the node begins to stop
 	gate       *Gate
 	method     string
-	req        any // the request; nil until it is received
-	finishCall func(error) error
+	req        any               // the request; nil until it is received
+	finishCall func(error) error // the done callback from Gate.Enter; nil until the call is admitted
 }
 
 func (s *gatedStream) Context() context.Context { return s.ctx }

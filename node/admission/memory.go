@@ -61,19 +61,20 @@ type Call struct {
 	// requestedMemoryQuota is set once the request has asked to wait for a memory quota.
 	requestedMemoryQuota atomic.Bool
 	// RejectLargeReads makes a read of a large item fail instead of waiting for memory. It is set
-	// for reads on a Session stream, whose replies must be small.
+	// for reads on a KV.Session stream, where a large reply would delay the other calls that share
+	// the stream.
 	RejectLargeReads bool
 	// Forwarded marks a call from another node, which has already reserved memory for it.
 	Forwarded bool
 	// Traceparent is the request's W3C traceparent header, if any.
 	Traceparent           string
-	traced                bool
-	passedThroughEnter    bool          // Enter has admitted or rejected the request
+	traced                bool          // the request was sampled for tracing
+	passedThroughEnter    bool          // Gate.Enter has admitted or rejected the request
 	memoryWaitBeforeAdmit time.Duration // time spent waiting for memory before admission
 
 	reportMu      sync.Mutex
-	report        *pb.SlowRequest // nil until there is something to report
-	explainSetAt  time.Time       // when report.Explain was last set
+	report        *pb.SlowRequest // timings for the slow-request log or a trace; created on first use
+	explainSetAt  time.Time       // when report.Explain, the coordinator's trace, was last set
 	reportEmitted bool            // the report was emitted; later updates are ignored
 }
 
@@ -180,8 +181,8 @@ func (g *Gate) ReserveForwarded(ctx context.Context, call *Call, valueBytes, sto
 }
 
 // maxWaitingForwardedBytes limits the total value size of the forwarded writes that are waiting for
-// a quota. While they wait, they use the memory budget for peer requests. The limit leaves half of
-// that budget for replica writes.
+// a memory quota. Waiting writes count against Memory.PeerRequests, the bound on all requests from
+// peers. They may use only half of it, so that writes from coordinators to this replica still fit.
 func maxWaitingForwardedBytes(o Options) int64 { return int64(o.Memory.PeerRequests) / 2 }
 
 // ReservePeerRead blocks until the node has memory to read a large item of size bytes for another
@@ -228,12 +229,13 @@ func (g *Gate) waitForQuota(
 	ctx context.Context, c *Call, quota *inflight.Reservation, pool *inflight.MemoryPool, bytes int64,
 ) error {
 	left := c.timeLeft(g.opts.RequestTimeout)
-	// ctx may belong to a scan page, or to a replica message that outlives the request.
+	// ctx can have a different deadline than c. It may belong to one page of a scan, or to a
+	// request to a replica that continues after the client has received its reply.
 	if deadline, ok := ctx.Deadline(); ok {
 		left = min(left, time.Until(deadline))
 	}
-	// Detach from ctx so that WithTimeout always starts its own timer: the context of a replica
-	// message reports a deadline but has no timer that enforces it.
+	// Detach from ctx so that WithTimeout always starts its own timer. The context of a request to
+	// a replica reports a deadline but has no timer that enforces it.
 	wait, cancel := context.WithTimeout(context.WithoutCancel(ctx), left/2)
 	defer cancel()
 	defer context.AfterFunc(ctx, cancel)()
@@ -305,8 +307,8 @@ func IsLargeReadRejection(err error) bool {
 	return err != nil && rpcerr.From(err).Metadata[RetryMethodKey] != ""
 }
 
-// TooLargeForSessionError returns the error that redirects the read of a large item to a separate
-// Get call, where it does not delay the session's other calls.
+// TooLargeForSessionError returns the error that asks the client to read a large item with a
+// separate Get call. On a KV.Session stream, the item would delay the other calls on that stream.
 func TooLargeForSessionError(size int) *rpcerr.Fault {
 	f := rpcerr.Invalid(pb.Reason_REASON_VALUE_TOO_LARGE,
 		"an item of %d bytes is too large for a Session stream; read the item with a separate Get call",

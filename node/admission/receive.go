@@ -42,8 +42,9 @@ func (g *Gate) receiveRequest(call *Call, req any, receive func(any) error) erro
 	} else if err != nil {
 		return err
 	}
-	// The callback also waits for the client to half-close the stream. That happens before the
-	// call's memory quota is reserved, so a client that stalls there does not hold one.
+	// The callback reads the message and then waits for the client to half-close the stream.
+	// g.receive reserves call.Quota only after the callback returns, so a client that never
+	// half-closes cannot tie up that memory.
 	return g.receive(call, size, req, func(m *frames.RawMessage) error {
 		if err := r.ReadBody(m); err != nil {
 			return err
@@ -70,9 +71,9 @@ func (g *Gate) ReceiveMessage(call *Call, r *frames.MessageReader, m any) error 
 	return g.receive(call, size, m, r.ReadBody)
 }
 
-// receive reads a message of the expected size (0 if unknown) and decodes it into req. Large
-// requests that are being received or are waiting for their quota share undecodedRequestPool. A
-// request counts against that pool while it is being received only if its size is known.
+// receive calls read to obtain a message, and decodes the message into req. expectedSize is its
+// announced size, or 0 if unknown. A large message is charged to undecodedRequestPool until it has
+// been decoded: from before it is read if its size is known, and from its arrival otherwise.
 func (g *Gate) receive(call *Call, expectedSize int, req any, read func(*frames.RawMessage) error) error {
 	var expectedQuota, actualQuota inflight.Reservation
 	defer expectedQuota.Release()
@@ -90,8 +91,9 @@ func (g *Gate) receive(call *Call, expectedSize int, req any, read func(*frames.
 	}
 	defer arrived.Free()
 	if size := arrived.Len(); size > LargeMessageBytes {
-		// TryGrow can fail if the size was unknown, or the client sent the request so slowly that the
-		// quota expired.
+		// Normally expectedQuota already covers the message. It does not if the size was unknown,
+		// or if the client was so slow that the timer above released it. TryGrow can then fail, and
+		// the request must wait for memory.
 		if need := receiveAmplification * int64(size); !expectedQuota.TryGrow(g.undecodedRequestPool, need) {
 			expectedQuota.Release()
 			if err := g.waitForQuota(call, call, &actualQuota, g.undecodedRequestPool, need); err != nil {

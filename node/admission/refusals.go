@@ -25,11 +25,11 @@ const (
 type refusalBudget struct {
 	mu          sync.Mutex
 	windowStart time.Time
-	total       int
-	byUser      map[string]int // has at most maxRefusalEntries keys
+	total       int            // entries logged since windowStart
+	byUser      map[string]int // entries per user since windowStart; at most maxRefusalEntries keys
 }
 
-// take reports whether another refusal of user may be logged, and counts it if so.
+// allow reports whether another refused call by user may be logged, and counts it if so.
 func (b *refusalBudget) take(user string, now time.Time) bool {
 	b.mu.Lock()
 	defer b.mu.Unlock()

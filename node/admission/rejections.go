@@ -65,7 +65,7 @@ func (r *RejectionCounter) Stats() (out []telemetry.RejectedConnections) {
 // and the HTTP server time out each handshake after five seconds.
 const (
 	maxHandshakes        = 64
-	handshakeSlotTimeout = time.Second
+	handshakeSlotTimeout = time.Second // how long a handshake may wait to start
 )
 
 // HandshakeLimiter returns the TLS handshake limits of the port, which report rejections to r.

@@ -28,6 +28,8 @@ type Tracer interface {
 	// ShouldSample decides whether to trace a request, given its traceparent header, which may be
 	// empty.
 	ShouldSample(parent string) bool
+	// Add queues a completed request for export. r holds its timings, whether or not it was slow,
+	// and parent is its traceparent header.
 	Add(r *pb.SlowRequest, parent string, ended time.Time)
 }
 
@@ -79,10 +81,13 @@ func RecordExplain(ctx context.Context, x *pb.Explain) {
 // maxTraceMessages is the maximum number of replica messages in a merged coordinator trace.
 const maxTraceMessages = 32
 
-// mergeExplains combines two coordinator traces of one request. gap is the time from the end of
-// first to the end of second. Sequential traces are concatenated; examples are the read before a
-// delete without a context, and a retry at a newer epoch. If the traces overlap, as in a batch, or
-// have too many messages, it returns the one that took longer.
+// mergeExplains combines the coordinator's traces of two quorum operations that served one client
+// request. gap is the time from the end of first to the end of second.
+//
+// If second began after first ended, the traces are concatenated. Examples are a retry at a newer
+// ring epoch, and a delete that has no causal context and so reads the item first. If the traces
+// overlap, as in a batch, or have too many messages, mergeExplains returns the one that took
+// longer.
 func mergeExplains(first, second *pb.Explain, gap time.Duration) *pb.Explain {
 	totalUs := first.GetDurationUs() + uint64(gap.Microseconds())
 	if uint64(gap.Microseconds()) < second.GetDurationUs() ||
@@ -124,8 +129,8 @@ func (c *Call) recordQuotaWait(d time.Duration) {
 	})
 }
 
-// updateReport calls change with reportMu held. It does nothing if c is nil or was already
-// reported.
+// updateReport calls change to modify c's slow-request or trace report, with reportMu held. It does
+// nothing if c is nil or the report has already been emitted.
 func (c *Call) updateReport(change func(*Call)) {
 	if c == nil {
 		return
@@ -201,8 +206,9 @@ func (g *Gate) setBucketAndToken(r *pb.SlowRequest, req any) {
 	}
 }
 
-// reportedPart returns the part of req that supplies a report's bucket and ring token. That is the
-// first item of a transaction or snapshot, and req itself for any other request.
+// reportedPart returns the message from which a slow-request or trace report takes its bucket and
+// ring token. For a multi-item transaction or snapshot read, that is the first item. For any other
+// request, it is req itself.
 func reportedPart(req any) any {
 	if r, ok := req.(*pb.TransactRequest); ok && len(r.GetActions()) > 0 {
 		return r.GetActions()[0]

@@ -10,8 +10,9 @@ import (
 // MaxWaitChangeCalls is the maximum number of concurrent WaitChange calls per node.
 const MaxWaitChangeCalls = 10_000
 
-// enterWaitChange implements Enter for WaitChange. These calls are mostly idle, so they count
-// against MaxWaitChangeCalls instead of the in-flight request limit.
+// enterWaitChange implements Enter for WaitChange, a long poll for a change to one item. These
+// calls are mostly idle, so they count against MaxWaitChangeCalls instead of the in-flight request
+// limit.
 func (g *Gate) enterWaitChange(ctx context.Context) (_ context.Context, done func(error) error, _ error) {
 	const op = "wait_change"
 	if call := ClientCallFromContext(ctx); call != nil {

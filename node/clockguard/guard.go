@@ -19,20 +19,20 @@ import (
 // bound, and the clock issues timestamps only up to that bound. A restarted node resumes its clock
 // at the bound, which must therefore be no further ahead than the clock offset that peers accept.
 //
-// Guard also checks for a wall clock jump each time it raises the bound. That catches a forward
-// jump in time, because the clock cannot issue timestamps above the old bound until then.
-// Otherwise, a single timestamp from the future would keep the hybrid clock ahead for the length of
-// the jump.
+// Guard also checks whether the wall clock has jumped each time it raises the bound. After a
+// forward jump, the next timestamp would exceed the old bound, so the check runs before that
+// timestamp is issued. This matters because the hybrid clock never goes back: one timestamp from an
+// hour in the future would keep it ahead for an hour.
 type Guard struct {
 	clock    *causal.Clock
 	store    *storage.Store
 	boundSem chan struct{} // serializes updates of the bound; held across the fsync
 	metrics  Metrics
-	// monotonicNow is a monotonic clock.
+	// monotonicNow reads a monotonic clock, against which jumps of the wall clock are detected.
 	monotonicNow func() time.Duration
 	// raiseTimeout limits how long NowAfter waits for a new upper bound to be persisted.
 	raiseTimeout time.Duration
-	confirmer    WallClockConfirmer // see SetConfirmer; guarded by boundSem
+	confirmer    WallClockConfirmer // asks peers whether a clock jump is correct; guarded by boundSem
 
 	// The wall and monotonic clock readings at the last successful verification. verifiedWallMs is
 	// 0 until the first one. Guarded by boundSem.
@@ -174,8 +174,9 @@ func (g *Guard) RaiseUpperBound(ctx context.Context, wanted causal.HLC) error {
 		return err
 	}
 	base := max(nowMs, g.clock.Latest().Millis())
-	// wanted may have been read while the wall clock was wrong, so cap it at the maximum clock
-	// offset. The caller reads the clock again when it retries.
+	// The caller may have computed wanted from a wall clock that was wrong at the time. So let
+	// wanted push the bound at most the maximum clock offset past base. When the caller retries, it
+	// computes a new timestamp from the corrected clock.
 	ms := max(base+g.boundHeadroom().Milliseconds(), min(wanted.Millis(), base+g.clock.MaxOffset().Milliseconds())+1)
 	bound := causal.NewHLC(ms, 0)
 	if bound <= before {
@@ -195,7 +196,8 @@ func (g *Guard) Run(ctx context.Context) {
 		latest := g.clock.Latest().Millis()
 		active := g.clock.WallTime().UnixMilli()-latest < 10*boundCheckInterval.Milliseconds()
 		if active && g.clock.Bound().Millis()-latest < g.boundHeadroom().Milliseconds()/2 {
-			// The next tick retries. A write that needs the bound reports the error to its client.
+			// The error can be ignored: the next iteration retries, and a write that needs a higher
+			// bound calls RaiseUpperBound itself and reports any error to its client.
 			_ = g.RaiseUpperBound(ctx, 0)
 		}
 	}

@@ -24,7 +24,7 @@ type SkewTracker struct {
 	members Members
 
 	mu      sync.Mutex
-	offsets map[ring.NodeID]time.Duration
+	offsets map[ring.NodeID]time.Duration // how far each member's clock is ahead of the local one
 }
 
 // NewSkewTracker returns a SkewTracker without recorded offsets.

@@ -114,9 +114,10 @@ func (c Config) fitCaches(memory sysmem.Limit, gcPercent int) (Config, error) {
 
 // cacheBudget returns the memory left for both caches together, which can be negative.
 //
-// The heap may peak at 5/8 of the memory. The rest is for the page cache, which a cgroup limit also
-// covers, and for fragmentation, stacks and bursts. The garbage collector's headroom applies to both
-// caches and to the memtables, because without cgo Pebble allocates from the Go heap.
+// The Go heap may peak at 5/8 of the memory. The other 3/8 is for the OS page cache, which counts
+// toward a cgroup limit, and for fragmentation, stacks and bursts. The heap grows by gcPercent
+// between collections, so the live data must be correspondingly smaller than the peak. Both caches
+// and the memtables count as live data, because without cgo Pebble allocates from the Go heap.
 func (c Config) cacheBudget(memory Bytes, gcPercent int) Bytes {
 	peak := float64(memory) * 5 / 8
 	live := Bytes(peak * 100 / float64(100+max(gcPercent, minGCHeadroom)))
@@ -126,7 +127,7 @@ func (c Config) cacheBudget(memory Bytes, gcPercent int) Bytes {
 	return live - c.heapWithoutCaches() - requests
 }
 
-// autoKeys lists the settings whose value is AutoSize.
+// autoSizedSettings lists the settings whose value is AutoSize.
 func (c Config) autoKeys() string {
 	var keys []string
 	if c.CacheBytes == AutoSize {

@@ -34,7 +34,7 @@ const maxFileBytes = 1 << 20
 
 // settingSource holds the settings from one source: the file, the environment or the flags.
 type settingSource struct {
-	values map[string]any
+	values map[string]any // keyed by setting name, such as "client-addr"
 	// formatKey spells a key as the user writes it in this source, for error messages.
 	formatKey func(key string) string
 	// errPrefix is the prefix for errors from this source.
@@ -80,7 +80,7 @@ func Load(flags *pflag.FlagSet, environ []string, path string) (Config, error) {
 // apply copies the source's values into c and returns an error for each invalid key.
 func (l settingSource) apply(c *Config) []error {
 	var errs []error
-	setBy := make(map[string]string) // the spelling under which this layer set each setting
+	setBy := make(map[string]string) // for each setting, the name or alias that this source used
 	for _, key := range slices.Sorted(maps.Keys(l.values)) {
 		s, known := settingsByKey[key]
 		if !known {
@@ -183,7 +183,7 @@ func envLayer(environ []string) settingSource {
 	return l
 }
 
-// flagLayer collects the flags that were set. They have been parsed, so their text forms are valid.
+// flagSource collects the flags that were set. They have been parsed, so their text forms are valid.
 func flagLayer(flags *pflag.FlagSet) settingSource {
 	l := settingSource{values: make(map[string]any), formatKey: func(key string) string { return "--" + key }}
 	if flags == nil {

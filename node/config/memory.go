@@ -9,9 +9,9 @@ import (
 // MemoryBudget holds the byte bounds of a node's queues and buffers. Config.MemoryBudget derives
 // them from a memory limit.
 //
-// No bound can cause a deadlock, within a node or between nodes, because every request acquires
-// memory in the same order: Receiving, LargeRequests, Forwarded, PeerReplies, RecordLoads. The
-// other bounds reject instead of waiting.
+// Waiting for memory cannot deadlock, within a node or between nodes. Only five of the bounds make
+// a request wait, and every request acquires them in the same order: Receiving, LargeRequests,
+// Forwarded, PeerReplies, RecordLoads. The other bounds reject the request instead.
 type MemoryBudget struct {
 	// Limit is the hard limit on the memory of the process, and GoLimit is the soft limit for the Go
 	// runtime. Both are 0 if the process has no limit.
@@ -26,8 +26,9 @@ type MemoryBudget struct {
 	// StreamWindow is the flow control window of a client's stream, and thus the memory that a request
 	// uses while it waits to be received.
 	StreamWindow Bytes
-	// SessionReplies bounds the unsent replies of all sessions. Without it, a client could multiply the
-	// per-session limit by opening many sessions and reading from none.
+	// SessionReplies bounds the unsent replies of all KV.Session streams, on which clients
+	// multiplex their calls. Without it, a client could multiply the per-stream limit by opening
+	// many streams and reading from none.
 	SessionReplies Bytes
 	// PeerRequests bounds the requests that the node serves for all peers. Under a memory limit,
 	// forwarded writes that wait for a quota may use half of PeerRequests.
@@ -42,7 +43,8 @@ type MemoryBudget struct {
 
 	// WaitingRequests bounds the number of large requests that are waiting to be received.
 	WaitingRequests int
-	// SmallRequests bounds the total size of the values in requests that need no memory quota.
+	// SmallRequests bounds the total size of the values in client requests of up to 1 MiB, which
+	// LargeRequests does not cover.
 	SmallRequests Bytes
 	// Forwarded bounds the memory quotas of large writes that other nodes have forwarded.
 	Forwarded Bytes
@@ -61,7 +63,7 @@ const (
 	minStreamWindow    Bytes = 256 << 10
 	minWaitingRequests       = 64
 	minSmallRequests   Bytes = 8 << 20
-	minSessionReplies  Bytes = 48 << 20 // exceeds the 32 MiB that one session may queue
+	minSessionReplies  Bytes = 48 << 20 // more than the 32 MiB that one KV.Session stream may queue
 )
 
 // MemoryBudget returns the bounds for a node whose process may use limit bytes. A limit of 0 means
@@ -74,8 +76,9 @@ const (
 // number of them. Some bounds also have a minimum, so the total can exceed the remainder.
 //
 // The budget is an estimate that relies on the bounds not all being reached at once. It counts
-// PeerQueue and PeerReplies for only one connection, and omits the pool for peer reads, the relay
-// buffer and the HTTP API's pools. The HTTP API's pools together are as large as Receiving.
+// PeerQueue and PeerReplies for only one connection. It does not count large items that are being
+// read for peers, writes that are buffered for relaying within a datacenter, or the HTTP API's
+// memory pools (which together are as large as Receiving).
 func (c Config) MemoryBudget(limit Bytes) MemoryBudget {
 	peers := transport.DefaultLimits
 	b := MemoryBudget{
@@ -91,13 +94,14 @@ func (c Config) MemoryBudget(limit Bytes) MemoryBudget {
 	available := b.GoLimit - c.CacheBytes - c.ItemCacheBytes - c.heapWithoutCaches()
 	b.Shortfall = max(0, max(minRequestMemory, copiesPerLargeWrite*c.MaxValueBytes)-available)
 	share := floorMiB(max(available, minRequestMemory) / 32)
-	// The largest item must fit beside small messages, or it could never be replicated under load.
+	// Each peer bound must hold the largest item plus 1 MiB of other messages. Otherwise that item
+	// could never be replicated under load.
 	largestMessage := c.MaxStateBytes + 1<<20
 
 	b.LargeRequests = min(b.LargeRequests, 8*share)
 	b.Receiving = min(b.Receiving, 4*share)
-	// A small window limits a session's throughput. The window therefore gets 1/16 of a share up to
-	// 1 MiB, and exceeds 1 MiB only if 1/64 of a share does.
+	// A small flow control window limits a stream's throughput, so the window grows quickly with
+	// the memory (share/16) until it reaches 1 MiB. Beyond 1 MiB, it grows more slowly (share/64).
 	b.StreamWindow = min(b.StreamWindow, max(share/64, min(share/16, 1<<20), minStreamWindow))
 	b.WaitingRequests = int(min(max(2*share/b.StreamWindow, minWaitingRequests), 1<<20))
 	b.SmallRequests = max(share, minSmallRequests)

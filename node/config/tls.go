@@ -20,7 +20,7 @@ func (c Config) PeerTLS() string {
 	return cmp.Or(c.TLS, TLSRequire)
 }
 
-// PortTLS returns the TLS mode of the client and HTTP ports.
+// PortTLS returns the TLS mode of the ports that clients use: the client, HTTP and API ports.
 func (c Config) PortTLS() string {
 	if c.Certs == "" {
 		return TLSOff

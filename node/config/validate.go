@@ -35,7 +35,7 @@ func (c Config) Validate() error {
 		c.checkAPI(), c.checkLimits(), c.checkDurations())
 }
 
-// wrapSetting prefixes a non-nil error with the key of a setting.
+// settingError prefixes a non-nil error with the key of a setting.
 func wrapSetting(key string, err error) error {
 	if err == nil {
 		return nil

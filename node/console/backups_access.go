@@ -15,14 +15,14 @@ import (
 type backupsPage struct {
 	*client.Archive
 	State      badge
-	Restore    string           // the latest restorable time
-	Since      string           // the start of the restorable period that ends at Restore
-	Lost       string           // the current data loss window
+	Restore    string           // the latest time that can be restored
+	Since      string           // the start of the restorable period that ends at that time
+	Lost       string           // the span of recent writes that is not archived yet
 	Warning    string           // a problem that the archive check found, or its error
 	Advice     string           // how to fix the problem in Warning
 	Late       []laggingNodeRow // the nodes that are delaying the archive
-	LateMore   int              // the number of such nodes that are not listed
-	Objectives []objectiveRow
+	LateMore   int              // the number of delaying nodes that Late omits
+	Objectives []objectiveRow   // the buckets' recovery objectives (RPO and RTO)
 	Drills     []drillRow
 	Problem    string // the error from listing drills
 }
@@ -147,7 +147,7 @@ func newDrillRow(d client.Drill) drillRow {
 type accessPage struct {
 	Rows               []grantRow
 	Name               string // the text by which the rows are filtered
-	First, Last, Found int    // the page shows rows First to Last of Found matches
+	First, Last, Found int    // the page shows rows First to Last, out of Found rows that match
 	Previous, Next     string // links to the adjacent pages
 	Enforced           bool   // whether this node enforces permissions
 }

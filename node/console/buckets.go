@@ -9,7 +9,8 @@ import (
 	"github.com/starling-db/starling/internal/humanize"
 )
 
-// bucketRow is one row of the bucket table.
+// bucketRow is one row of the bucket table. Conflict is the conflict policy, and Objectives holds
+// the recovery objectives (RPO and RTO).
 type bucketRow struct {
 	Name, Replicas, R, W, Conflict, Durability, TTL, Items, Bytes, Objectives, Created string
 	Restoring                                                                          bool

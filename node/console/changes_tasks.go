@@ -102,7 +102,8 @@ func remainingRanges(m client.RingMember) int {
 	return m.Progress.Ranges - m.Progress.RangesDone
 }
 
-// taskRow is one row of the task table.
+// taskRow is one row of the task table. Took is the time that the task has run, and Done is its
+// progress as text.
 type taskRow struct {
 	ID, Kind, Started, Took, Arguments, Done string
 	State                                    badge
@@ -135,13 +136,13 @@ func newTaskRow(t *client.Task, now time.Time) taskRow {
 
 // taskList is the data of the Tasks page.
 type taskList struct {
-	MayChange      bool
+	MayChange      bool // true if this browser may submit the form that starts a repair
 	Buckets        []string
 	Rows           []taskRow
 	Missing        string // names of the nodes that did not respond
 	First, Last    int    // row numbers of this page, counted from 1
 	All            int    // total number of rows on all pages
-	Previous, Next string
+	Previous, Next string // links to the adjacent pages
 }
 
 func (c *console) loadTasksPage(r *http.Request) (pageLayout, string, error) {
@@ -186,8 +187,8 @@ type taskPage struct {
 	MayCancel bool
 	Error     string
 	Counters  []labeledValue
-	Parts     []subtaskRow
-	LeftOut   int // number of subtasks that are not listed
+	Parts     []subtaskRow // subtasks, such as the node pairs of a repair
+	LeftOut   int          // number of subtasks that are not listed
 }
 
 // subtaskRow is one row of the subtask table.

@@ -42,6 +42,7 @@ type chartLine struct {
 	Path                      string
 }
 
+// chartRow is one row of the data table that accompanies a chart.
 type chartRow struct {
 	Time   string
 	Values []string // the maximum of each series since the previous row
@@ -54,10 +55,10 @@ type series struct {
 	value          func(*client.ActivityInterval) float64
 }
 
-// unit describes the values on a vertical axis.
+// axisUnit describes how to scale and format the values on a vertical axis.
 type unit struct {
-	// base is the factor between unit prefixes: 1000, or 1024 for bytes. The axis always extends to
-	// at least minTop.
+	// prefixFactor is the factor between unit prefixes: 1000, or 1024 for bytes. The axis always
+	// extends to at least minAxisTop.
 	base, minTop float64
 	format       func(float64) string
 }
@@ -121,7 +122,9 @@ func newCharts(a *client.Activity, tick time.Duration) []chart {
 			series{"first", diskLabel, func(i interval) float64 { return float64(i.DiskBytes) }}),
 	}
 	if latest := a.Intervals[len(a.Intervals)-1]; latest.Nodes > 0 && latest.RequestRate == 0 {
-		for i := range charts[1].Lines { // the latency is undefined, but no node is missing
+		// charts[1] is the latency chart. Without requests there is no latency, but the default
+		// label "no data" would suggest that a node failed to report.
+		for i := range charts[1].Lines {
 			charts[1].Lines[i].Latest = "no requests"
 		}
 	}
@@ -135,13 +138,13 @@ func valueOrNaN[N uint64 | float64](n *N) float64 {
 	return float64(*n)
 }
 
-// plot holds the report and the tick spacing that all charts share. The report has at least one
-// interval.
+// chartBuilder builds charts from an activity report, which must have at least one interval.
 type plot struct {
 	*client.Activity
-	tick time.Duration
+	tick time.Duration // time between the labels of the time axis
 }
 
+// chart builds a chart with one line for each series.
 func (p plot) chart(title string, u unit, allSeries ...series) chart {
 	values, highest := make([][]float64, len(allSeries)), 0.0
 	for k, s := range allSeries {
@@ -170,7 +173,7 @@ func (p plot) chart(title string, u unit, allSeries ...series) chart {
 	return c
 }
 
-// text formats a value that may be unknown.
+// formatOrNoData formats v, or returns noData if v is NaN (unknown).
 func (u unit) text(v float64) string {
 	if math.IsNaN(v) {
 		return noData
@@ -194,7 +197,7 @@ func (p plot) bounds() (start, end time.Time) {
 	return p.Intervals[0].End.Add(-p.Step), p.Intervals[len(p.Intervals)-1].End
 }
 
-// x returns the horizontal position of t, from 0 to 1.
+// xFraction returns the horizontal position of t, from 0 (left edge) to 1 (right edge).
 func (p plot) x(t time.Time) float64 {
 	start, end := p.bounds()
 	return float64(t.Sub(start)) / float64(end.Sub(start))
@@ -225,6 +228,8 @@ func (p plot) path(values []float64, top float64) string {
 	return path.String()
 }
 
+// incompletePath returns an SVG path that shades the intervals for which some node's data is
+// missing.
 func (p plot) incompletePath() string {
 	var path strings.Builder
 	from, _ := p.bounds()
@@ -238,6 +243,7 @@ func (p plot) incompletePath() string {
 	return path.String()
 }
 
+// tableRows condenses a chart's values into at most maxChartRows rows for its data table.
 func (p plot) rows(u unit, values [][]float64) (rows []chartRow) {
 	size := (len(p.Intervals) + maxChartRows - 1) / maxChartRows
 	for from := 0; from < len(p.Intervals); from += size {

@@ -7,18 +7,21 @@ import (
 	"github.com/starling-db/starling/internal/shellquote"
 )
 
-// conflictsPage is the data of the Conflicts page.
+// conflictsPage is the data of the Conflicts page, which shows how often last-write-wins has
+// discarded a concurrent write, with examples.
 type conflictsPage struct {
 	Counts         []conflictCountRow
 	Previous, Next string // links to the adjacent pages of Counts
 	Bucket         string // the bucket that Samples belongs to, or empty
 	Samples        []conflictSampleRow
-	Missing        string // the nodes that the page omits
+	Missing        string // names of the nodes that did not report their conflicts
 }
 
 type conflictCountRow struct{ Bucket, Count string }
 
-// conflictSampleRow is one sampled conflict. Link is empty if the key is truncated.
+// conflictSampleRow is one example of a conflict. Detected is when it was found; Discarded and
+// Winner are when the losing and winning versions were written. Link leads to the item's page, and
+// is empty if the key is truncated.
 type conflictSampleRow struct{ Key, Link, Detected, Discarded, Winner string }
 
 // loadConflictsPage loads the Conflicts page. It bypasses the caches that all users share, because

@@ -63,9 +63,9 @@ type Options struct {
 type console struct {
 	Options
 	statusCache   cache[*client.Status]
-	findingsCache cache[[]doctor.Finding]
-	eventsCache   cache[[]event] // the events of the ring and of tasks
-	// activityCaches has one entry for each of chartRanges.
+	findingsCache cache[[]doctor.Finding] // results of the health checks
+	eventsCache   cache[[]event]          // the events of the ring and of tasks
+	// activityCaches holds the chart data for each selectable time range, keyed by chartRange.Name.
 	activityCaches map[string]*cache[*client.Activity]
 	// downloadSem is a semaphore that limits concurrent downloads. Each value stays in memory until
 	// the browser, which may be slow, has received it.

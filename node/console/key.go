@@ -21,7 +21,7 @@ import (
 // partition key.
 type keyPage struct {
 	Buckets                 []string
-	Bucket, Key, Sort, Form string // the form's inputs; Form is "text" or "hex"
+	Bucket, Key, Sort, Form string // the user's input; Form is the key encoding, "text" or "hex"
 	Asked                   bool   // true if the user entered a key
 	Problem                 string // the error from reading the item
 	Versions                []versionView
@@ -38,7 +38,7 @@ type keyPage struct {
 	ItemsProblem            string // the error from listing Items
 }
 
-// versionView is one version of an item.
+// versionView is one version of an item, formatted for display. Download is the URL of its value.
 type versionView struct {
 	Time, Dot, Expires, Size string
 	Deleted                  bool
@@ -46,7 +46,7 @@ type versionView struct {
 	Download string
 }
 
-// itemRow is one row of the item table.
+// itemRow is one row of the item table. Sort is the item's sort key.
 type itemRow struct {
 	Sort, Value, Link string
 	Versions          int

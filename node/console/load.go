@@ -49,9 +49,9 @@ func newActivityReport(a *client.Activity, err error) activityReport {
 	return report
 }
 
-// clusterActivity returns the activity of all members. The result is cached for all users, which is
-// safe because the caller needed the same permission to obtain the status s. The caller must not
-// modify the result.
+// clusterActivity returns the activity of all members. The caller must not modify the result, which
+// is cached for all users. The cache bypasses no permission check: the caller has already fetched s
+// as the current user, and status and activity require the same permission.
 func (c *console) clusterActivity(ctx context.Context, s *client.Status, span chartRange) activityReport {
 	return newActivityReport(c.activityCaches[span.Name].get(ctx, c.Now(), statusFingerprint(s),
 		func(ctx context.Context) (*client.Activity, error) {
@@ -59,13 +59,13 @@ func (c *console) clusterActivity(ctx context.Context, s *client.Status, span ch
 		}))
 }
 
-// loadSection is the data of a page's charts and their range selector.
+// chartSection is the data of a page's load charts and their time range selector.
 type loadSection struct {
 	Title    string
 	Ranges   []chartRange
-	Selected string
+	Selected string // the Name of the selected range
 	Charts   []chart
-	Step     string
+	Step     string // the time that one data point covers
 	// Cluster is true if the charts sum several nodes.
 	Cluster bool
 	// Problem is the error that prevented the report.

@@ -16,7 +16,7 @@ import (
 type nodePage struct {
 	nodeRow
 	Member  bool
-	Failing []failedCheck
+	Failing []failedCheck // the failing health checks that concern this node
 	Load    loadSection
 	Events  eventList
 	Details []labeledValue
@@ -24,7 +24,8 @@ type nodePage struct {
 	// HintsFor lists the hints that other nodes store for the displayed node. HintsHeld lists the
 	// hints that the displayed node stores for others.
 	HintsFor, HintsHeld []client.HintStatus
-	// Partitions is set only for the node that serves the page, and only if its repairs are late.
+	// Partitions lists the partitions with the highest repair lag. It is set only if the displayed
+	// node is the one that serves the page, and its lag has reached the warning level.
 	Partitions []partitionRow
 	// Console is the URL of this page on the node's own console, or empty for the local node.
 	Console string
@@ -98,8 +99,8 @@ func nodeAddresses(n *client.NodeStatus) []labeledValue {
 	}, func(v labeledValue) bool { return v.Value == "" })
 }
 
-// nodeFindings returns the findings that concern a node. If none of them concerns replica data, it
-// adds the node's own warnings about repair lag.
+// nodeFindings returns the failed health check results that concern a node. If none of them comes
+// from the "data" check, it adds the node's own warnings about repair lag.
 func nodeFindings(n *client.NodeStatus, all []doctor.Finding) (found []doctor.Finding) {
 	const dataCheck = "data"
 	for _, f := range all {

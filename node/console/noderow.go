@@ -9,7 +9,7 @@ import (
 	"github.com/starling-db/starling/internal/humanize"
 )
 
-// nodeRow is one row of the node table.
+// nodeRow is one row of the node table. Share is the percentage of the ring that the node owns.
 type nodeRow struct {
 	Name, Zone, Share, Version                string
 	State, Repair                             badge

@@ -22,7 +22,7 @@ type overviewPage struct {
 	Passing  []doctor.Finding
 	// Unknown is the error that prevented the health checks from running.
 	Unknown string
-	Tiles   []statTile
+	Tiles   []statTile // the summary statistics
 	Nodes   []nodeRow
 	More    int // the number of nodes that are not listed
 	Zones   []zoneRow

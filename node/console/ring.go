@@ -20,8 +20,8 @@ type ringPage struct {
 	Node    string         // the node whose partitions are highlighted
 	Last    int            // the highest partition number
 	Chosen  *partitionView // the selected partition, or nil
-	// Short lists up to maxListedPartitions partitions with unavailable owners. More is the number
-	// of such partitions that are not listed.
+	// Short lists the partitions that are short of available owners, up to maxListedPartitions.
+	// More is the number of such partitions that are not listed.
 	Short []partitionView
 	More  int
 }
@@ -29,7 +29,7 @@ type ringPage struct {
 // partitionView describes a partition and its preference list.
 type partitionView struct {
 	Partition  int
-	First, End string // the first and last token, in hexadecimal
+	First, End string // the partition's first and last ring token, in hexadecimal
 	Owners     []ownerView
 	State      badge
 	Next       []ownerView // the owners after the rebalance; nil if unchanged

@@ -13,10 +13,10 @@ import (
 // cell represents several adjacent partitions.
 const maxCells = 4096
 
-// Partition states, from best to worst.
+// The states that a partition's cell in a ringMap can show, from best to worst.
 const (
-	cellHealthy = iota
-	cellMoving
+	cellHealthy     = iota
+	cellMoving      // a rebalance is changing the owners
 	cellDegraded    // a minority of the owners is unavailable
 	cellUnavailable // at least half of the owners are unavailable
 	numCellStates
@@ -34,7 +34,7 @@ var cellLegend = [numCellStates]badge{
 type ringMap struct {
 	Columns, Rows, PerCell int
 	Width, Height          int
-	Kinds                  []stateLayer
+	Kinds                  []stateLayer // one layer for each partition state
 	// Owned is the number of partitions that the selected node owns. Chosen is the SVG path of that
 	// node's healthy cells, and Framed is the SVG path that outlines its remaining cells.
 	Owned          int

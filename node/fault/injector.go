@@ -27,7 +27,7 @@ const (
 // Injector isolates a node from the network. Traffic passes freely while no fault is active.
 type Injector struct {
 	log         *slog.Logger
-	kill        func()
+	kill        func() // terminates the process
 	activeFault atomic.Pointer[injectedFault]
 }
 
@@ -46,8 +46,8 @@ func (d *Injector) Inject(kind pb.Disturbance, duration time.Duration) error {
 }
 
 type injectedFault struct {
-	blockClients bool // block clients as well as peers
-	done         chan struct{}
+	blockClients bool          // block clients as well as peers
+	done         chan struct{} // closed when the fault ends
 }
 
 var errFaultActive = errors.New("a drill is already running on this node; wait for it to finish")
@@ -130,7 +130,7 @@ func (l faultListener) Accept() (net.Conn, error) {
 type faultConn struct {
 	net.Conn
 	faults                      *Injector
-	isPeer                      bool
+	isPeer                      bool         // true for a connection between nodes, false for a client's
 	readDeadline, writeDeadline atomic.Int64 // Unix nanoseconds; 0 means no deadline
 	closeOnce                   sync.Once
 	closed                      chan struct{}

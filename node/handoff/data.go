@@ -28,12 +28,13 @@ type Replicas interface {
 	RebuildingPartitions() int
 }
 
-// DataCheck is the part of /readyz?settled that reports whether this node has the data that it
-// owns. It always passes once maxSettleWait has elapsed since the node started or became a member.
+// DataCheck reports whether this node has the data that it owns. It is part of /readyz?settled, the
+// probe that passes once a node has caught up. It always passes once maxCatchUpWait has elapsed
+// since the node started or became a member.
 //
-// Once a member has streamed its ranges, only a rebuild can fail the check. Streaming for a later
-// rebalance is ignored. A rebalance can commit while many members are still streaming, and failing
-// their readiness probes would take all of them out of service.
+// After the node has finished its initial streaming, only a replica rebuild can fail the check.
+// Streaming for a later rebalance does not: a rebalance can commit while many members are still
+// streaming, and failing their readiness probes would take all of them out of service.
 type DataCheck struct {
 	cluster  Cluster
 	replicas Replicas
@@ -42,9 +43,12 @@ type DataCheck struct {
 	// nil while the node is not a member.
 	memberSince atomic.Pointer[time.Duration]
 
-	mu          sync.Mutex
-	streamedFor *time.Duration // the value of memberSince when the node had streamed its ranges
-	cachedUntil time.Duration  // when cachedErr expires, on the monotonic clock
+	mu sync.Mutex
+	// memberSinceWhenStreamed is the value that memberSince had when the node finished streaming
+	// its ranges. If the two pointers differ, streaming is not known to have finished since the
+	// node last joined.
+	streamedFor *time.Duration
+	cachedUntil time.Duration // when cachedErr expires, on the monotonic clock
 	cachedErr   error
 }
 

@@ -18,9 +18,9 @@ type HintLister interface {
 	Hints(context.Context, *pb.HintsRequest) (*pb.HintsResponse, error)
 }
 
-// DrainCheck is the part of /readyz?settled that reports whether this node has received
-// the writes that it missed while down. A rolling restart waits for this check; otherwise two
-// owners of an item could miss the same write.
+// DrainCheck reports whether this node has received the hints for the writes that it missed while
+// down. It is part of /readyz?settled, the probe that passes once a node has caught up. A rolling
+// restart waits for this check; otherwise two owners of an item could miss the same write.
 type DrainCheck struct {
 	view      *cluster.View
 	hints     HintLister
@@ -29,18 +29,20 @@ type DrainCheck struct {
 
 	mu            sync.Mutex
 	lastCheckTime time.Duration // when peers were last queried, on the monotonic clock
-	// cached and cachedErr are the result of the last query, which began at cachedUptime.
+	// cachedHints and cachedErr are the result of the last query for the members' pending hints.
+	// cachedUptime is how long this node had been running when that query began.
 	cached       *pb.HintsResponse
 	cachedErr    error
 	cachedUptime time.Duration
 }
 
 const (
-	// maxSettleWait is the time after which /readyz?settled always passes, so that an undeliverable
+	// maxCatchUpWait is the time after which /readyz?settled always passes, so that an undeliverable
 	// hint or a stalled stream cannot block an upgrade forever.
 	maxSettleWait = 10 * time.Minute
-	// settleCacheTTL is how long a result is reused. The check needs no authentication, and each
-	// query contacts all nodes.
+	// checkCacheTTL is how long the result of a readiness check is reused. Caching matters because
+	// anyone can trigger the check without authentication, and a query for hints contacts all
+	// nodes.
 	settleCacheTTL = time.Second
 )
 

@@ -33,9 +33,10 @@ func NewSender(view *cluster.View, p *peers.Peers, c *coordinator.Coordinator, t
 	return &Sender{view: view, peers: p, coordinator: c, timeout: timeout}
 }
 
-// IsLocalOwner reports whether this node is an owner of k, in either layout during a rebalance. If
-// so, the local copy of the item is kept when its hint is deleted. Items of unknown buckets are
-// kept too, because this node may not have learned of the bucket yet.
+// IsLocalOwner reports whether this node is an owner of k. During a rebalance, owners in both the
+// old and the new ring layout count. An owner keeps its copy of an item when the item's hint is
+// deleted. The result is also true for an unknown bucket, because this node may not have learned of
+// the bucket yet.
 func (s *Sender) IsLocalOwner(k storage.Key) bool {
 	snap := s.view.Snapshot()
 	b, ok := snap.BucketByID(k.Bucket)
@@ -52,9 +53,9 @@ func (s *Sender) Send(ctx context.Context, target ring.NodeID, batch []hinted.Ha
 	return errs
 }
 
-// send delivers one hint. Normally it sends the hinted state to target over the bulk stream. The
-// request carries this node's current epoch, in which target owns the item; target rejects the
-// request if its own epoch disagrees.
+// send delivers one hint. Normally it sends the item's versions to target, on the stream for
+// background traffic. The request carries this node's current ring epoch, in which target owns the
+// item; target rejects the request if its own epoch disagrees.
 //
 // If the item's owners have changed since the hinted write (see OwnersChanged), send ignores target
 // and writes the state to a write quorum of the current owners. If this node is leaving the

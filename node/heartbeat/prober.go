@@ -36,6 +36,8 @@ const (
 // peers.
 type BackupProgress interface {
 	Report() *pb.ArchiveReport
+	// OnPeerReport records a peer's backup progress. process is a random ID that changes each time
+	// the peer restarts.
 	OnPeerReport(from ring.NodeID, process uint64, report *pb.ArchiveReport)
 }
 
@@ -50,7 +52,11 @@ type AccessList interface {
 // an upper bound for its timestamps on disk (see clockguard.Guard) and sends that bound in pings.
 // The bound only grows, so a node that restarts with a lower one has been rolled back.
 type RollbackDetector interface {
+	// RecordClockBound records a peer's bound. process is a random ID that changes each time the
+	// peer restarts. The result is the highest bound that the peer reported before its last
+	// restart.
 	RecordClockBound(from ring.NodeID, process, bound uint64) causal.HLC
+	// OnClockReport receives the bound that a peer remembers for this node.
 	OnClockReport(remembered causal.HLC)
 }
 
@@ -81,7 +87,7 @@ type Prober struct {
 	log      *slog.Logger
 	now      func() time.Time
 
-	// Set by SetPiggybackSources.
+	// The subsystems whose state travels on pings. SetPiggybackSources sets them.
 	backupProgress BackupProgress
 	access         AccessList
 	rollback       RollbackDetector
@@ -139,8 +145,9 @@ func (p *Prober) Ping(ctx context.Context, id ring.NodeID) (membership.Outcome, 
 		p.backupProgress.OnPeerReport(id, reply.GetPing().GetProcess(), reply.GetPing().GetArchive())
 		p.rollback.OnClockReport(causal.HLC(reply.GetPing().GetRemembered()))
 	}
-	// The transport drops the reply of a peer whose hybrid clock is too far ahead. A hybrid clock
-	// can run somewhat ahead of its own wall clock, so only a large offset proves wall clock skew.
+	// If the peer's hybrid clock is too far ahead, the transport drops its reply and returns an
+	// OffsetError, so there is no wall clock reading. Use the offset in the error instead, but only
+	// if it is large: a hybrid clock can run somewhat ahead of a correct wall clock.
 	if offsetErr, ok := errors.AsType[*causal.OffsetError](err); ok && offsetErr.Offset > 2*offsetErr.Max {
 		p.skew.Record(id, offsetErr.Offset)
 	}
@@ -234,8 +241,9 @@ type Gossip interface{ ScheduleMetaUpdate() }
 
 const pingInterval = 2 * time.Second
 
-// Run pings the live peers periodically, so that a corrected clock is trusted again. It also
-// publishes and logs changes of this node's readiness.
+// Run pings the live peers periodically. The pings refresh the measured clock offsets, so a node
+// whose clock was wrong becomes ready again once the clock is corrected. Run also publishes and
+// logs changes of this node's readiness.
 func (p *Prober) Run(ctx context.Context, gossip Gossip) {
 	for logged := ""; workers.Sleep(ctx, pingInterval); {
 		for id := range p.view.LivePeers() {

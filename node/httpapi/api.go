@@ -26,6 +26,7 @@ import (
 // responseGrace is the extra time for sending a response after the request's deadline has passed.
 const responseGrace = 5 * time.Second
 
+// api is the http.Handler of the HTTP API.
 type api struct {
 	node   *node.APIBackend
 	client *client.Client
@@ -42,8 +43,8 @@ type request struct {
 	params
 	w         http.ResponseWriter
 	http      *http.Request
-	route     *route // nil until the request is routed
-	bodyQuota inflight.Reservation
+	route     *route               // nil until the request is routed
+	bodyQuota inflight.Reservation // memory reserved for a large request body or scan response
 }
 
 // ServeHTTP implements http.Handler.

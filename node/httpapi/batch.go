@@ -123,6 +123,7 @@ func (r *request) parsePutItem(in *putItemJSON) (item client.PutItem, err error)
 	return item, nil
 }
 
+// batchWriteResult converts the outcome of one put or delete in a batch to JSON.
 func (r *request) writeResult(o client.PutOutcome) batchResultJSON {
 	if o.Err != nil {
 		return batchResultJSON{Error: r.problemFor(o.Err)}

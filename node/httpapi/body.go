@@ -75,7 +75,7 @@ func (r *request) reserveBodyMemory(ctx context.Context, size int64) error {
 	case "POST " + bucketPath + "/batch/get", "POST /v1/transactions/get":
 		right = pb.Right_RIGHT_READ
 	case "POST /v1/transactions/write":
-		right = pb.Right_RIGHT_READ // the only permission that every action needs
+		right = pb.Right_RIGHT_READ // every action of a transaction needs it; not all need write permission
 	case "POST " + bucketPath + "/batch/delete":
 		right = pb.Right_RIGHT_DELETE
 	}
@@ -85,7 +85,8 @@ func (r *request) reserveBodyMemory(ctx context.Context, size int64) error {
 	return r.node.ReserveMemory(ctx, r.node.Bodies, &r.bodyQuota, size, r.timeout/2)
 }
 
-// bodyError converts the error of reading a body, if any, to a problem.
+// bodyError converts an error from reading a request body to an HTTP error response (see
+// [problem]). It returns nil and the node's own gRPC errors unchanged.
 func (r *request) bodyError(err error) error {
 	if _, fromNode := status.FromError(err); err == nil || fromNode {
 		return err

@@ -16,7 +16,8 @@ func inMergeBucket(next handler) handler   { return withPolicy(client.ConflictMe
 
 func withPolicy(want client.Conflict, next handler) handler {
 	return func(r *request, ctx context.Context) error {
-		// If the bucket is unavailable, the handler's call reports why.
+		// If the bucket does not exist or is being restored (!ok), run next anyway. Its call to the
+		// node returns the appropriate error.
 		if got, ok := r.node.ConflictPolicy(ctx, r.bucket); ok && client.Conflict(got) != want {
 			return invalidf("bucket %q has the conflict policy %s; this route requires the policy %s",
 				r.bucket, client.Conflict(got), want)
@@ -53,8 +54,9 @@ func (r *request) addToCounter(ctx context.Context) error {
 	return r.sendWritten(r.client.Counter(r.bucket, r.key).Add(ctx, r.delta, r.opts...))
 }
 
-// putEntry writes an element of a set or a field of a map. Unlike putItem, it needs no prior read. It
-// does not use client.Collection, which would list the buckets to check the policy again.
+// putEntry writes an element of a set or a field of a map. Unlike putItem, it does not need to read
+// the item first. It avoids client.Collection, which would list the buckets to check the conflict
+// policy; inMergeBucket has already checked it.
 func (r *request) putEntry(ctx context.Context) error {
 	value, err := r.readValue(ctx)
 	if err != nil {
@@ -84,7 +86,8 @@ func (r *request) listEntries(ctx context.Context, listName string, withValues b
 	return r.sendPage(listName, page.Resume, mapSlice(page.Items, func(item client.Item) (e entryJSON) {
 		e.Name, e.NameBase64 = textOrBinary(item.Key.Sort)
 		if withValues {
-			e.Value, e.ValueBase64 = textOrBinary(item.Versions[0].Value) // merge buckets show one version
+			// The merge conflict policy resolves concurrent writes, so there is only one version.
+			e.Value, e.ValueBase64 = textOrBinary(item.Versions[0].Value)
 		}
 		return e
 	}))

@@ -10,7 +10,8 @@ import (
 	"github.com/starling-db/starling/client"
 )
 
-// versionFormat puts the timestamp first, so that the text of a newer version sorts later.
+// versionFormat formats a version's dot as TIMESTAMP-WRITER. The timestamp comes first, so that the
+// text of a newer version sorts later.
 const versionFormat = "%016x-%016x"
 
 // formatVersion returns the text of a dot, or "" for the zero dot. The version's ETag is this text

@@ -62,12 +62,15 @@ func (r *request) deleteItem(ctx context.Context) error {
 	if err := r.addWriteCondition(); err != nil {
 		return err
 	}
-	if r.context != nil && r.context.IsZero() { // the client would delete all versions
+	// An empty causal context covers no version, so nothing should be deleted. The Go client would
+	// treat it as having no context, and delete all versions.
+	if r.context != nil && r.context.IsZero() {
 		return newProblem(http.StatusNotFound, reasonNotFound, "the context covers no version to delete")
 	}
 	return r.sendWritten(r.client.Delete(ctx, r.bucket, r.key, r.opts...))
 }
 
+// addToNumber atomically adds the delta parameter to an integer item in a linearizable bucket.
 func (r *request) addToNumber(ctx context.Context) error {
 	added, err := r.client.Add(ctx, r.bucket, r.key, r.delta, r.opts...)
 	if err != nil {
@@ -75,7 +78,9 @@ func (r *request) addToNumber(ctx context.Context) error {
 	}
 	r.setExplain(added.Explain)
 	body := object{"written": newWrittenJSON(added.Written)}
-	if added.Dot != (client.Dot{}) { // otherwise the sum is unknown
+	// A zero Dot means that the sum is unknown: the write was retried, and the item was overwritten
+	// or expired in between.
+	if added.Dot != (client.Dot{}) {
 		body["value"] = added.Number
 	}
 	return r.sendJSON(http.StatusOK, body)

@@ -13,7 +13,8 @@ import (
 // In JSON, a key or value has two alternative fields. Text goes in the plain field, such as
 // "value". Binary data goes in the field with the suffix _base64, such as "value_base64".
 
-// text is a byte slice that appears in JSON as a plain string. A nil text is an absent field.
+// jsonText is a byte slice that appears in JSON as a plain string. A nil jsonText is an absent
+// field.
 type text []byte
 
 func (t text) MarshalText() ([]byte, error) { return t, nil }
@@ -36,8 +37,9 @@ func textOrBinary(b []byte) (text, []byte) {
 	return nil, b
 }
 
-// textOrBase64Field returns whichever of t and binary is set, or nil if neither is. They hold a JSON field and
-// its _base64 variant, so setting both is an error. name is the field's name.
+// textOrBase64Field returns the content of a JSON field that has a _base64 variant. t holds the
+// field called name, and binary holds name_base64. The result is nil if neither is set. Setting
+// both is an error.
 func textOrBase64Field(name string, t text, binary []byte) ([]byte, error) {
 	switch {
 	case t == nil:
@@ -79,7 +81,7 @@ type versionJSON struct {
 	Version   string    `json:"version"`
 	Time      time.Time `json:"time"`
 	Expires   time.Time `json:"expires,omitzero"`
-	Touched   time.Time `json:"touched,omitzero"`
+	Touched   time.Time `json:"touched,omitzero"` // when the expiration time was last changed without a rewrite
 }
 
 func newVersionJSON(v client.Version, withValue bool) versionJSON {
@@ -105,15 +107,16 @@ type itemJSON struct {
 
 func formatContext(c client.Context) string { return cmp.Or(c.String(), emptyContext) }
 
+// writeResultJSON is the response to a successful write; see [client.Written].
 type writtenJSON struct {
 	Version      string           `json:"version,omitempty"`
 	Context      client.Context   `json:"context,omitzero"`
 	RequestID    client.RequestID `json:"request_id"`
-	Acknowledged int              `json:"acknowledged"`
+	Acknowledged int              `json:"acknowledged"` // number of nodes that acknowledged the write
 	Fallbacks    int              `json:"fallbacks,omitempty"`
 	VersionCount int              `json:"version_count"`
 	Expires      time.Time        `json:"expires,omitzero"`
-	Repeated     bool             `json:"repeated,omitempty"`
+	Repeated     bool             `json:"repeated,omitempty"` // the request was a retry of a completed write
 }
 
 func newWrittenJSON(w *client.Written) *writtenJSON {
@@ -126,6 +129,7 @@ func newWrittenJSON(w *client.Written) *writtenJSON {
 // object is a JSON object that needs no type of its own.
 type object = map[string]any
 
+// newExplainJSON converts the coordinator's trace of a request to JSON.
 func newExplainJSON(x *client.Explain) object {
 	return object{
 		"coordinator": x.Coordinator, "partition": x.Partition, "epoch": x.Epoch, "mode": x.Mode.String(),

@@ -11,8 +11,8 @@ import (
 )
 
 type leaseJSON struct {
-	Token   string    `json:"token"`
-	Label   string    `json:"label,omitempty"`
+	Token   string    `json:"token"`           // the fencing token, in hexadecimal
+	Label   string    `json:"label,omitempty"` // the holder's description of itself
 	TTL     string    `json:"ttl"`
 	Since   time.Time `json:"since"`
 	Expires time.Time `json:"expires,omitzero"`
@@ -23,7 +23,9 @@ type leaseJSON struct {
 func (r *request) leaseOptions() []lease.Option {
 	opts := []lease.Option{lease.Bucket(r.bucket), lease.NoWait()}
 	if r.ttl != 0 {
-		opts = append(opts, lease.TTL(max(r.ttl, 0))) // package lease rejects noTTL as too short
+		// "ttl=none" is parsed as the negative value noTTL. It becomes 0 here, which package lease
+		// rejects as too short.
+		opts = append(opts, lease.TTL(max(r.ttl, 0)))
 	}
 	if r.values.Has("label") {
 		opts = append(opts, lease.Label(r.values.Get("label")))
@@ -77,6 +79,8 @@ func (r *request) sendLease(info lease.Info, err error) error {
 	return r.sendJSON(http.StatusOK, body)
 }
 
+// leaseWriteProblem converts the error of acquiring, renewing or releasing a lease to an HTTP error
+// response.
 func leaseWriteProblem(err error) *problem {
 	switch {
 	case errors.Is(err, lease.ErrHeld):

@@ -13,7 +13,8 @@ import (
 )
 
 const (
-	// scanResponseBytes is the size at which a scan stops adding the node's pages to a response.
+	// scanResponseBytes is the size at which a scan response is considered full. Below it, the
+	// handler keeps appending result pages from the node.
 	scanResponseBytes = 512 << 10
 	// largePageBytes is the size above which a page of a scan or watch needs a memory quota.
 	largePageBytes = admission.LargeMessageBytes
@@ -30,7 +31,7 @@ func (r *request) query(ctx context.Context) error {
 	return r.sendItems(page.Items, page.Resume)
 }
 
-// queryPage reads one page of the request's partition key.
+// queryPage reads one page of the items that have the request's partition key.
 func (r *request) queryPage(ctx context.Context) (page client.Page, err error) {
 	for page, err = range r.client.Query(ctx, r.bucket, r.key.Partition, r.page, r.opts...) {
 		break
@@ -75,8 +76,9 @@ func itemBytes(key client.Key, versions []client.Version) int {
 	return size
 }
 
-// reservePageMemory reserves a quota for sending a large page of a scan or watch. The node's own quota
-// for such a page expires after a second, so it does not bound the memory that slow clients hold.
+// reservePageMemory reserves memory for sending a large page of a scan or watch. Admission control
+// also reserves memory for the page, but only for admission.SlowReaderTimeout. A slow HTTP client
+// can keep the page in memory for longer.
 func (r *request) reservePageMemory(ctx context.Context, quota *inflight.Reservation, size int) error {
 	if size <= largePageBytes {
 		return nil

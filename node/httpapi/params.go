@@ -27,8 +27,8 @@ const (
 	// with a 404. A write with this context keeps any value that was created after that read,
 	// whereas a write without a context would replace that value.
 	emptyContext = "none"
-	// newSession is the Starling-Session header value of a session that has not read or written
-	// yet.
+	// newSession is the value of the Starling-Session header that starts a session for guarantees
+	// such as read-your-writes. After a read or write, the header carries the session's token.
 	newSession = "new"
 	// noTTL is the parsed form of the TTL "none".
 	noTTL time.Duration = -1
@@ -43,23 +43,23 @@ var optionHeaders = []string{
 
 // params holds the parsed path, query parameters and option headers of a request.
 type params struct {
-	values url.Values // the unparsed query
+	values url.Values // the URL's query parameters, as text
 	bucket string
-	index  string
+	index  string // the name of a secondary index
 	key    client.Key
 	// opts holds the options to pass to the client.
 	opts []client.CallOption
 
 	timeout      time.Duration
 	ttl          time.Duration
-	context      *client.Context // nil if the request has none
-	requestID    client.RequestID
-	session      *client.Session // nil if the request has none
-	keepSiblings bool
-	page         client.Range
+	context      *client.Context  // from the Starling-Context header; nil if absent
+	requestID    client.RequestID // from the Idempotency-Key header
+	session      *client.Session  // from the Starling-Session header; nil if absent
+	keepSiblings bool             // a put adds a version instead of replacing the existing ones
+	page         client.Range     // bounds, limit and resume token of a query or scan
 	keysOnly     bool
-	delta        int64
-	leaseToken   uint64
+	delta        int64  // the amount to add to a counter or number
+	leaseToken   uint64 // the fencing token of the lease to renew or release
 
 	idempotencyToken []byte
 }
@@ -138,7 +138,7 @@ func (r *request) resumeSession(token string) (err error) {
 	return err
 }
 
-// set parses one path variable, query parameter or header.
+// parseParam parses one path variable, query parameter or header into p.
 func (p *params) set(name, text string) (err error) {
 	switch name {
 	case "{bucket}":

@@ -33,7 +33,7 @@ const (
 	reasonLeaseLost    = "LEASE_LOST"
 )
 
-// problem is an RFC 9457 problem document.
+// problem is the body of an error response, in the "problem details" format of RFC 9457.
 type problem struct {
 	Type   string `json:"type"`
 	Title  string `json:"title"`
@@ -80,7 +80,8 @@ var defaultsByCode = map[codes.Code]struct {
 	codes.Canceled:           {http.StatusServiceUnavailable, reasonTimeout},
 }
 
-// statusByReason overrides defaultsByCode. Status 504 is reserved for unknown outcomes.
+// statusByReason maps error reasons to HTTP statuses, and takes precedence over defaultsByCode.
+// Status 504 is used only for writes that may or may not have been applied.
 var statusByReason = map[string]int{
 	reasonTooLarge:       http.StatusRequestEntityTooLarge,
 	reasonPrecondition:   http.StatusPreconditionFailed,
@@ -121,7 +122,8 @@ func toProblem(err error) *problem {
 	return p
 }
 
-// problemFor is like toProblem, but adds the outcome if the request is a write.
+// problemFor converts err to an error response, like toProblem. For a write, it also sets Outcome,
+// which states whether the write may have been applied.
 func (r *request) problemFor(err error) *problem {
 	p := toProblem(err)
 	switch {

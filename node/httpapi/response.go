@@ -44,7 +44,7 @@ func (r *request) sendJSON(status int, body any) error {
 	return nil
 }
 
-// sendWritten sends the result of a write, or returns its error.
+// sendWriteResult sends the result of a write, or returns its error.
 func (r *request) sendWritten(w *client.Written, err error) error {
 	if err != nil {
 		return err
@@ -60,7 +60,7 @@ func (r *request) setContext(c client.Context) {
 	r.w.Header().Set("Starling-Context", formatContext(c))
 }
 
-// setExplain puts the coordinator's trace x in a response header, unless x is nil. The trace cannot
+// setExplainHeader puts the coordinator's trace x in a response header, unless x is nil. The trace cannot
 // go in the body, which may be a raw value.
 func (r *request) setExplain(x *client.Explain) {
 	if x != nil {
@@ -70,7 +70,8 @@ func (r *request) setExplain(x *client.Explain) {
 }
 
 func (r *request) setWriteDeadline(t time.Time) {
-	_ = http.NewResponseController(r.w).SetWriteDeadline(t) // fails only if writes fail too
+	// This fails only on a broken connection, on which the next write fails too.
+	_ = http.NewResponseController(r.w).SetWriteDeadline(t)
 }
 
 // encodeJSON writes v as one line.

@@ -12,17 +12,17 @@ type routeKind int
 
 const (
 	readRoute   routeKind = iota
-	writeRoute            // its errors report an outcome
-	streamRoute           // has no overall deadline
+	writeRoute            // error responses state whether the write may have been applied
+	streamRoute           // an event stream, which has no overall deadline
 )
 
 // handler serves one route. It either sends a response or returns an error for the caller to send.
 type handler func(*request, context.Context) error
 
 type route struct {
-	pattern  string // the method and path, which name the route's permission rule
+	pattern  string // "METHOD /path"; also the key of the route's permission rule
 	method   string
-	segments []string
+	segments []string // the path, split at slashes
 	kind     routeKind
 	handle   handler
 	// accepts lists the supported query parameters and option headers. It includes "body" if the
@@ -30,7 +30,8 @@ type route struct {
 	accepts []string
 }
 
-// Groups of query parameters and headers.
+// Space-separated lists of query parameters and headers, for the accepts argument of newRoute. The
+// entry* lists apply to counters, set elements and map fields.
 const (
 	readParams   = " r strict timeout "
 	writeParams  = " w strict durability timeout "

@@ -32,6 +32,7 @@ func (r *request) writeTransaction(ctx context.Context) error {
 	return r.sendJSON(http.StatusOK, commit)
 }
 
+// getSnapshot reads several items as of one instant.
 func (r *request) getSnapshot(ctx context.Context) error {
 	body, err := r.readBody(ctx, maxTransactionBytes, jsonCopies)
 	if err != nil {
@@ -54,6 +55,7 @@ func (r *request) getSnapshot(ctx context.Context) error {
 	return r.sendJSON(http.StatusOK, object{"items": items})
 }
 
+// getTokenStatus reports whether the transaction with the given idempotency token has committed.
 func (r *request) getTokenStatus(ctx context.Context) error {
 	committed, err := r.client.Transactions().WithToken(string(r.idempotencyToken)).Committed(ctx)
 	if err != nil {

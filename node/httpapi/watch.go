@@ -39,9 +39,9 @@ func (r *request) watch(ctx context.Context) error {
 			r.writeHeader(http.StatusOK, "text/event-stream")
 			stream = &eventStream{request: r, lock: make(chan struct{}, 1)}
 			if options.Beginning {
-				// The feed starts with a scan of the bucket, which does not report deletions. The
-				// consumer may hold since-deleted items from an interrupted scan, so tell it to
-				// discard them.
+				// The feed starts with a scan of the bucket, which does not report deletions. If an
+				// earlier scan was interrupted, the consumer may hold items that have been deleted
+				// since. The reset event instructs it to discard all its items.
 				writeEvent(r.w, "reset", object{})
 			}
 			keepalive.Go(func() {
@@ -79,8 +79,8 @@ type eventStream struct {
 	lock    chan struct{}
 }
 
-// send calls write and flushes its output. It returns false if the client is gone or too slow. Write
-// errors persist until the flush, so write need not check them.
+// send calls write and flushes its output. It returns false if the client is gone or too slow. The
+// write callback can ignore errors, because Flush also reports any earlier write error.
 func (s *eventStream) send(write func(io.Writer)) bool {
 	s.lock <- struct{}{}
 	defer func() { <-s.lock }()
@@ -90,7 +90,8 @@ func (s *eventStream) send(write func(io.Writer)) bool {
 	return http.NewResponseController(r.w).Flush() == nil
 }
 
-// keepAlive sends comments until ctx is canceled or a write fails.
+// keepAlive periodically sends a comment line, which clients of server-sent events ignore, until
+// ctx is canceled or a write fails.
 func (s *eventStream) keepAlive(ctx context.Context) {
 	for workers.Sleep(ctx, keepaliveInterval) {
 		if !s.send(func(w io.Writer) { fmt.Fprint(w, ": keepalive\n\n") }) {
@@ -127,6 +128,6 @@ func writeChanges(w io.Writer, changes client.Changes) {
 
 func writeEvent(w io.Writer, name string, data any) {
 	fmt.Fprintf(w, "event: %s\ndata: ", name)
-	_ = encodeJSON(w, data) // see eventStream.send
+	_ = encodeJSON(w, data) // the flush in eventStream.send reports write errors
 	fmt.Fprint(w, "\n")
 }

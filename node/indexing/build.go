@@ -27,11 +27,11 @@ const (
 
 var errDropped = errors.New("the index was dropped")
 
-// builder is the state of Run.
+// builder tracks the index builds on this node. Only the goroutine of [Manager.Run] uses its maps.
 type builder struct {
 	Options
-	running     map[storage.IndexID]string // task IDs
-	pausedUntil map[storage.IndexID]time.Time
+	running     map[storage.IndexID]string    // the task ID of each running build
+	pausedUntil map[storage.IndexID]time.Time // when an index whose build has ended may be built again
 }
 
 // Run adds, builds and drops local indexes as the cluster metadata changes, until ctx is done. The
@@ -98,7 +98,8 @@ func (b *builder) reconcile(ctx context.Context) (err error) {
 	return err
 }
 
-// startTask starts a build if the limits allow it. Otherwise a later pass does.
+// startTask starts a task that builds an index, unless that build is running or paused, or too many
+// are running. The next call to reconcile tries again.
 func (b *builder) startTask(id storage.IndexID, bucket *metadata.Bucket, ix *metadata.Index) {
 	if _, paused := b.pausedUntil[id]; paused || b.running[id] != "" || len(b.running) >= maxConcurrentBuilds {
 		return

@@ -33,7 +33,9 @@ type Options struct {
 
 // Manager manages the indexes of one node. It is safe for concurrent use.
 type Manager struct {
-	opts                    Options
+	opts Options
+	// numCandidates counts the items that queries have read because an index entry pointed to them.
+	// numStaleCandidates counts those that no longer matched the entry.
 	numCandidates, numStale atomic.Uint64
 }
 
@@ -69,7 +71,7 @@ func (m *Manager) DropIndex(ctx context.Context, req *pb.DropIndexRequest) (*pb.
 // respond and is not known to be down, it is listed as still building, because queries may depend
 // on that node.
 func (m *Manager) ListIndexes(ctx context.Context, req *pb.ListIndexesRequest) (*pb.ListIndexesResponse, error) {
-	m.opts.Buckets.RefreshCoalesced(ctx) // another node may have just acknowledged a change
+	m.opts.Buckets.RefreshCoalesced(ctx) // an index may have just been created or dropped on another node
 	b, err := m.opts.Buckets.Bucket(ctx, req.GetBucket())
 	resp := new(pb.ListIndexesResponse)
 	if err != nil || len(b.Indexes) == 0 {

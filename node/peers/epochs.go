@@ -58,8 +58,8 @@ func (p *Peers) FetchEpoch(ctx context.Context, from ring.NodeID, epoch uint64) 
 	return nil
 }
 
-// PullMetadata fetches a peer's cluster metadata and merges it. The peer replies without waiting
-// for its own metadata writes.
+// PullMetadata fetches a peer's cluster metadata and merges it. The peer replies at once with its
+// current copy, even if it is in the middle of saving a change.
 func (p *Peers) PullMetadata(ctx context.Context, from ring.NodeID) error {
 	return p.pullMetadata(ctx, p.pool.Call, from)
 }

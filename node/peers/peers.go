@@ -28,7 +28,7 @@ type Peers struct {
 	now            func() time.Time
 	requestTimeout time.Duration
 
-	metadataFetcher Waker         // see SetFetcher
+	metadataFetcher Waker         // woken when a peer has a newer ring epoch; see SetFetcher
 	lastReplyTimes  sync.Map      // ring.NodeID -> time.Time of the last reply
 	fetchEpochSem   chan struct{} // semaphore that lets concurrent FetchEpoch calls share one metadata sync
 }
@@ -47,7 +47,7 @@ type Options struct {
 // Metrics counts the requests that this node rejects because their epoch is outdated.
 type Metrics interface{ RecordStaleEpoch() }
 
-// Waker is a background loop that can be woken without blocking.
+// Waker is a background loop. ShortenBackoff wakes the loop, and does not block.
 type Waker interface{ ShortenBackoff() }
 
 // New returns a Peers with the given dependencies.
@@ -111,7 +111,8 @@ func (p *Peers) recordOutcome(
 	longRunning := req.GetRelay() != nil || req.GetCompare() != nil || req.GetGetTask() != nil ||
 		req.GetDecide() != nil || req.GetProposeEpoch() != nil ||
 		req.GetReadChanges() != nil || req.GetUploadObject() != nil || req.GetReadObject() != nil
-	// The latency of a batch depends on its size, but a batch that times out is a real failure.
+	// The latency of a batch depends on its size, so a reply to a batch is not reported to the
+	// failure detector. A batch that times out is still reported.
 	batchReplied := outcome == membership.OK && (req.GetWriteBatch() != nil || req.GetReadDigests() != nil)
 	if !longRunning && !batchReplied || outcome == membership.Unreachable {
 		p.detector.Report(id, outcome, end.Sub(start))

@@ -39,8 +39,8 @@ const revocationExpiryInterval = 10 * time.Second
 // Options holds the dependencies of Access and Keys.
 type Options struct {
 	Config config.Config
-	// PeersAuthenticated is true if peer connections require TLS. The access list and the keys are
-	// shared only in that case.
+	// PeersAuthenticated is true if peer connections require TLS. Only then does the node exchange
+	// users, permissions and the cluster's secret keys with its peers.
 	PeersAuthenticated bool
 	Store              *storage.Store
 	ClockGuard         *clockguard.Guard
@@ -62,8 +62,8 @@ type Options struct {
 type Access struct {
 	opts    Options
 	manager *auth.Manager
-	logins  *auth.Authenticator
-	syncer  *auth.Syncer
+	logins  *auth.Authenticator // verifies passwords
+	syncer  *auth.Syncer        // fetches the access lists of peers
 }
 
 // OpenAccess loads the access list.
@@ -86,7 +86,8 @@ func OpenAccess(o Options) (_ *Access, err error) {
 // Manager returns the local copy of the access list.
 func (a *Access) Manager() *auth.Manager { return a.manager }
 
-// Run merges the access lists of peers whose fingerprint differs, until ctx is canceled.
+// Run fetches and merges the access list of each peer whose list has a different hash than the
+// local one, until ctx is canceled.
 func (a *Access) Run(ctx context.Context) { a.syncer.Run(ctx) }
 
 // EncodeForPeer returns the encoded access list to send to a peer. It returns nil if peer
@@ -100,7 +101,9 @@ func (a *Access) EncodeForPeer() []byte {
 
 // VerifyToken returns the user that a token authenticates.
 func (a *Access) VerifyToken(token string) (string, error) {
-	if !a.opts.PeersAuthenticated { // this node would not learn of revocations
+	// Without TLS between nodes, the access list is not replicated, so this node would not learn
+	// that a token was revoked.
+	if !a.opts.PeersAuthenticated {
 		return "", errRequiresPeerTLS("tokens")
 	}
 	return a.manager.VerifyToken(token, a.opts.Now())
@@ -108,7 +111,7 @@ func (a *Access) VerifyToken(token string) (string, error) {
 
 // LookUpAccessKey returns the access key with the given ID, or the reason that it is invalid.
 func (a *Access) LookUpAccessKey(id string) (auth.AccessKey, error) {
-	if !a.opts.PeersAuthenticated { // this node would not learn of revocations
+	if !a.opts.PeersAuthenticated { // as in VerifyToken, this node would not learn of revocations
 		return auth.AccessKey{}, errRequiresPeerTLS("access keys")
 	}
 	return a.manager.LookUpAccessKey(id, a.opts.Now())
@@ -121,7 +124,8 @@ func (a *Access) TokenID(token string) string { return a.manager.TokenID(token, 
 // canceled.
 func (a *Access) RunRevocationExpiry(ctx context.Context) {
 	for workers.Sleep(ctx, revocationExpiryInterval) {
-		if a.opts.Status.NotReadyReason() != "" { // the clock may be wrong
+		// A node that is not ready may have a wrong clock, and could mistake a token for expired.
+		if a.opts.Status.NotReadyReason() != "" {
 			continue
 		}
 		if err := a.manager.DropExpiredRevocations(a.opts.Now()); err != nil {
@@ -163,8 +167,8 @@ func (a *Access) BucketID(name string) (uint64, error) {
 	return 0, metadata.ErrUnknownBucket
 }
 
-// Fingerprint returns the fingerprint of the access list to send to peers, or 0 if the list
-// is not shared.
+// Fingerprint returns the hash of the access list, which pings carry to peers. It returns 0 if the
+// list is not replicated because peer connections are not authenticated.
 func (a *Access) Fingerprint() uint64 {
 	if !a.opts.PeersAuthenticated {
 		return 0

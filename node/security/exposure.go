@@ -18,7 +18,7 @@ import (
 type ExposurePolicy struct {
 	cfg       config.Config
 	state     *metadata.Manager
-	dataAddrs []string
+	dataAddrs []string // the bound addresses of the client and API ports
 }
 
 // NewExposurePolicy returns the policy for a node whose client and API ports are bound to dataAddrs.

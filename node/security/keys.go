@@ -39,13 +39,14 @@ type Gossip interface {
 	UseKeys(keyring.Ring, membership.KeyPolicy)
 }
 
-// Keys applies the cluster's shared keys to gossip and to the causal contexts of clients.
+// Keys puts the secret keys that all nodes share into effect: they encrypt gossip and sign the
+// causal contexts that clients receive.
 type Keys struct {
 	opts            Options
 	access          *Access
-	sharing         keySharing
-	sharedKeySealer atomic.Pointer[causal.Sealer]
-	idSealer        atomic.Pointer[clusterIDSealer]
+	sharing         keySharing                      // whether all members have the keys
+	sharedKeySealer atomic.Pointer[causal.Sealer]   // signs causal contexts; nil until updateSealer has run
+	idSealer        atomic.Pointer[clusterIDSealer] // used while sharedKeySealer is nil
 }
 
 // OpenKeys returns the node's Keys and restores keySharing.keysLastMissingAt from storage. It does
@@ -92,9 +93,9 @@ func (k *Keys) ActivateSharedKeys(ctx context.Context, gossip Gossip) error {
 	missing, unshared := k.memberWithoutKeys()
 	keys, now := k.access.manager.Keys(), k.opts.Now()
 	since, last, save := k.sharing.record(unshared, now)
-	// When a member lacks the keys, other nodes take up to PropagationDelay to find out. Until then
-	// they keep encrypting and signing with the shared keys. This node does the same for that
-	// period.
+	// Use the shared keys to encrypt and sign (seal) if no member lacks them. If one does, other
+	// nodes take up to PropagationDelay to find out, and keep using the keys until then. This node
+	// keeps using them for the same period.
 	seal := !unshared || now.Sub(since) < keyring.PropagationDelay
 	gossip.UseKeys(keys, membership.KeyPolicy{
 		Encrypt: seal, Distribute: k.opts.PeersAuthenticated, AllNodesShareKeys: !unshared, LastUnsharedKeyTime: last,
@@ -187,9 +188,11 @@ func (k *Keys) RotateKeys() (activeAt, oldRejectedAt time.Time, err error) {
 }
 
 // updateSealer rebuilds the causal.Sealer, which signs and verifies the causal contexts handed to
-// clients. New contexts are signed with the active shared key if seal is true and there is one, and
-// with the cluster ID otherwise. Contexts signed with the cluster ID stay valid until keysOnly is
-// true and the first key's grace period has passed.
+// clients. If seal is true and a shared key is active, that key signs new contexts. Otherwise the
+// cluster ID serves as the signing secret.
+//
+// Once a shared key signs new contexts, those signed with the cluster ID are rejected if two
+// conditions hold: keysOnly is true, and the oldest key has been active for contextKeyGracePeriod.
 func (k *Keys) updateSealer(keys keyring.Ring, now time.Time, seal, keysOnly bool) {
 	id := k.opts.View.Snapshot().ClusterID
 	var secrets [][]byte

@@ -23,7 +23,7 @@ const (
 // and counted.
 type Audit struct {
 	*slog.Logger
-	lines *LineWriter // nil without a file
+	lines *LineWriter // queues events for file; nil if events go to the main log
 	file  *rotatingFile
 }
 
@@ -74,7 +74,7 @@ func (a *Audit) Reopen() {
 // Close waits briefly for pending events to be written.
 func (a *Audit) Close() error {
 	if a.lines == nil || !a.lines.Close() {
-		return nil // a blocked writer is still using the file
+		return nil // there is no file, or a blocked write is still using it
 	}
 	return a.file.Close()
 }

@@ -22,7 +22,7 @@ type LineWriter struct {
 	dropLogger  *slog.Logger // formats the warning about dropped lines into dropMessage
 	dropMessage *bytes.Buffer
 	lines       chan []byte
-	done        chan struct{}
+	done        chan struct{} // closed when the goroutine that writes to w exits
 	numLost     atomic.Uint64 // total lines that did not reach w
 
 	mu                 sync.Mutex
@@ -85,7 +85,7 @@ func (l *LineWriter) Close() bool {
 	select {
 	case <-l.done:
 		return true
-	case <-timer.C: // the goroutine exits when its write returns
+	case <-timer.C: // give up; run exits once its blocked write returns and the queue is empty
 		return false
 	}
 }

@@ -20,8 +20,8 @@ type rotatingFile struct {
 
 	file            *os.File // nil until the next write opens it
 	size            int64
-	isRegular       bool // other files, such as pipes and devices, must not be renamed
-	partialLine     bool // the last line is not complete
+	isRegular       bool // false for pipes and devices, which must not be rotated
+	partialLine     bool // the last write was cut short, so the file lacks a final newline
 	reopenRequested atomic.Bool
 }
 

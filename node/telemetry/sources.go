@@ -124,7 +124,7 @@ type Repairs struct {
 
 // Watermark describes the low watermark of one partition in one replication group.
 type Watermark struct {
-	// N is the replication group.
+	// N names the replication group, a set of buckets with the same replica placement.
 	N         string        `label:"n"`
 	Partition string        `label:"partition"`
 	Age       time.Duration `metric:"watermark_age_seconds" help:"Repair lag of a partition, measured as the age of its low watermark. The low watermark is the timestamp up to which all replicas are known to be in sync."`

@@ -69,8 +69,9 @@ func (t RequestTotals) Since(before RequestTotals) RequestTotals {
 	return t
 }
 
-// EarlyRejections estimates the number of requests that were shed before admission, and are
-// therefore in neither Latency nor Failures. Other shed requests have the result OVERLOADED.
+// EarlyRejections estimates the number of requests that were rejected for overload before they
+// reached the per-request metrics, and are therefore in neither Latency nor Failures. It is the
+// number of shed requests minus those that were recorded with the result OVERLOADED.
 func (t RequestTotals) EarlyRejections() uint64 { return t.shed - min(t.shed, t.overloaded) }
 
 // RequestTotals returns the client requests since the node started. It omits digest requests,

@@ -56,17 +56,17 @@ type Options struct {
 type Exporter struct {
 	Options
 	conn                 *grpc.ClientConn
-	parentSampledLimiter *rate.Limiter
+	parentSampledLimiter *rate.Limiter // enforces maxParentSampledPerSecond
 	queue                chan request
 	warnLimiter          rate.Sometimes
-	sent, dropped        atomic.Uint64 // counted in requests, not spans
+	sent, dropped        atomic.Uint64 // numbers of requests (not spans) that were exported and dropped
 }
 
 // request is a completed request that awaits export.
 type request struct {
-	*pb.SlowRequest
-	parent  parentSpan
-	endTime time.Time
+	*pb.SlowRequest // the request's timings; also used for requests that were not slow
+	parent          parentSpan
+	endTime         time.Time
 }
 
 // New returns an Exporter that connects on first use. Call Run to export, and Close after Run
