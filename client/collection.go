@@ -1,6 +1,7 @@
 package client
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"iter"
@@ -70,7 +71,7 @@ func (s Collection) write(
 		return nil, err
 	}
 	for _, b := range buckets {
-		if b.Name == s.bucket && b.Conflict != ConflictMerge {
+		if b.Name == cmp.Or(s.bucket, defaultBucket) && b.Conflict != ConflictMerge {
 			return nil, invalidOptionError(reasonInvalidArgument,
 				"bucket %q has the conflict policy %s; sets and maps require a bucket with the policy merge",
 				b.Name, b.Conflict).withOp(op)

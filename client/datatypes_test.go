@@ -192,6 +192,7 @@ func TestDataTypesRejectMisuse(t *testing.T) {
 		rejected(d.c.Counter("default", counterKey).Add(ctx, 1))
 		rejected(d.counter.Add(ctx, 1, client.WithRequestID(client.RequestID{})))
 		rejected(d.c.Collection("default", "team").Add(ctx, "ann"))
+		rejected(d.c.Collection("", "team").Add(ctx, "ann"))
 		d.wantValue(7)
 	})
 }

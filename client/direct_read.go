@@ -1,6 +1,7 @@
 package client
 
 import (
+	"cmp"
 	"context"
 	"slices"
 	"time"
@@ -111,7 +112,7 @@ func (d *directReader) get(ctx context.Context, bucket string, key Key, o *callO
 func (d *directReader) prepareRead(bucket string, key Key, o *callOptions, now time.Time) *directRead {
 	c := d.client
 	t := c.discovery.topology.Load()
-	b, known := t.buckets[bucket]
+	b, known := t.buckets[cmp.Or(bucket, defaultBucket)]
 	if !known || t.epoch == nil || o.explain || !d.breaker.allow(now) {
 		return nil
 	}

@@ -1,6 +1,7 @@
 package client
 
 import (
+	"cmp"
 	"time"
 
 	pb "github.com/starling-db/starling/proto/starling/v1"
@@ -131,7 +132,7 @@ func (t *topology) knownEpoch() *uint64 {
 // start. During a rebalance, the owners of both the old and the new ring count, and nodes that own
 // the key in both rings come first. preferenceList returns nil if the ring or bucket is unknown.
 func (t *topology) preferenceList(bucket string, partition []byte) (nodes []nodeRoute, owners int) {
-	b, ok := t.buckets[bucket]
+	b, ok := t.buckets[cmp.Or(bucket, defaultBucket)]
 	if !ok || t.epoch == nil {
 		return nil, 0
 	}
