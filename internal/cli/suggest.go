@@ -91,17 +91,20 @@ func addSuggestions(root *cobra.Command) {
 		return report(cmd, err)
 	})
 	for _, cmd := range root.Commands() {
-		cmd.SuggestFor = commandSynonyms[cmd.Name()]
+		cmd.SuggestFor = append(cmd.SuggestFor, commandSynonyms[cmd.Name()]...)
 	}
 	for _, cmd := range cmdflag.AllCommands(root)[1:] {
 		run := cmd.RunE
-		if !cmd.HasSubCommands() || run == nil {
+		if !cmd.HasSubCommands() {
 			continue
 		}
 		cmd.Args = cobra.ArbitraryArgs
 		cmd.RunE = func(cmd *cobra.Command, args []string) error {
 			if len(args) > 0 {
 				return &cmdenv.UsageError{Err: unknownCommandError(cmd, args[0]), Command: cmd.CommandPath()}
+			}
+			if run == nil {
+				return cmd.Help()
 			}
 			return run(cmd, args)
 		}
