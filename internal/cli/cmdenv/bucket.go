@@ -38,8 +38,12 @@ func FindBucket(ctx context.Context, c *client.Client, name string) (*client.Buc
 			_, err = c.Locate(ctx, name, []byte(name))
 			locateDenied = errors.Is(err, client.ErrPermission)
 		}
-		if name == "" || err != nil && !locateDenied || locateDenied && poll >= unconfirmedBucketPolls {
+		switch {
+		case name == "", errors.Is(err, client.ErrUnknownBucket), errors.Is(err, client.ErrInvalidArgument),
+			locateDenied && poll >= unconfirmedBucketPolls:
 			return nil, nil
+		case err != nil && !locateDenied && !errors.Is(err, client.ErrRestoring):
+			return nil, err
 		}
 		if !workers.Sleep(ctx, bucketPollInterval) {
 			return nil, ctx.Err()
