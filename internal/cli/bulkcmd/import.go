@@ -93,7 +93,8 @@ is still failing after --retry-timeout.`,
 	flags := cmd.Flags()
 	flags.StringVar(&f.keyFields.Partition, "partition-key", "", "field to use as the partition key")
 	flags.StringVar(&f.keyFields.Sort, "sort-key", "", "field to use as the sort key")
-	flags.StringVar(&format, "format", "", "input format: jsonl, json, csv, tsv or dynamodb (default: detected)")
+	flags.StringVar(&format, "format", "",
+		"input format: jsonl, json, csv, tsv or dynamodb (default: detected automatically)")
 	flags.StringVar(&quotes, "quotes", "",
 		"quoting style: csv (as in spreadsheets) or none (quotation marks are literal text) "+
 			"(default: csv for CSV files; for TSV files, the quoting style is detected from the data)")
