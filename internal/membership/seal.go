@@ -99,7 +99,9 @@ func (s *keyManager) addPeerKeys(encodedKeys []byte) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	s.learnedKeys = s.learnedKeys.Union(keys...)
-	s.rebuildLocked()
+	if s.current.Load() != nil { // otherwise, packets must be dropped until setKeys supplies a policy
+		s.rebuildLocked()
+	}
 }
 
 // rebuildLocked computes and publishes the cipherState for the current time. The caller must hold

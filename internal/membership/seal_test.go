@@ -99,3 +99,16 @@ func TestNewNodeLearnsKeys(t *testing.T) {
 		return a.Stats().InvalidTraffic > refused
 	})
 }
+
+func TestPeerKeysWaitForPolicy(t *testing.T) {
+	peer, s := &keyManager{now: time.Now}, &keyManager{now: time.Now}
+	peer.setKeys(keyring.Ring{keyOf(time.Hour, 1)}, KeyPolicy{Distribute: true})
+	s.addPeerKeys(peer.current.Load().encodedKeys)
+	if s.current.Load() != nil {
+		t.Error("packets pass before the encryption policy is known")
+	}
+	s.setKeys(nil, KeyPolicy{Encrypt: true})
+	if s.current.Load().encryptionKey == nil {
+		t.Error("the peer's key was forgotten")
+	}
+}
