@@ -181,7 +181,7 @@ func retryIfSuperseded(change func() (*Bucket, error)) (b *Bucket, err error) {
 			return b, err
 		}
 	}
-	return nil, err
+	return nil, ErrContended
 }
 
 func (c *Catalog) alter(ctx context.Context, req *pb.AlterBucketRequest) (*Bucket, error) {

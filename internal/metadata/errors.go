@@ -23,7 +23,7 @@ var (
 	ErrUnknownBucket = errors.New("unknown bucket")
 	// ErrBucketExists means that the bucket already exists with different settings.
 	ErrBucketExists = errors.New("the bucket already exists with different settings")
-	// ErrContended means that a request to create a bucket or change its schema ran out of attempts.
+	// ErrContended means that a request to create, change or drop a bucket ran out of attempts.
 	// An attempt may still take effect later, so the outcome is unknown.
 	ErrContended = errors.New("the request repeatedly conflicted with concurrent requests for the bucket; try again")
 	// ErrEpochPending means that the next epoch is being chosen or has not reached all nodes yet.

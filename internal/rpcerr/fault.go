@@ -336,7 +336,7 @@ func FromBucketError(err error) *Fault {
 		f.Code, f.Reason = codes.AlreadyExists, pb.Reason_REASON_BUCKET_EXISTS
 	case errors.Is(err, metadata.ErrNotBootstrapped):
 		f.Code, f.Reason = codes.Unavailable, pb.Reason_REASON_NOT_READY
-	case errors.Is(err, metadata.ErrContended):
+	case errors.Is(err, metadata.ErrContended), errors.Is(err, metadata.ErrEpochPending):
 		f.Code, f.Reason = codes.Unavailable, pb.Reason_REASON_OUTCOME_UNKNOWN
 	case majority != nil:
 		f.Code, f.Reason = codes.Unavailable, pb.Reason_REASON_OUTCOME_UNKNOWN

@@ -143,9 +143,11 @@ func TestMessageOmitsOperation(t *testing.T) {
 	}
 }
 
-func TestContendedCreateIsNotInternal(t *testing.T) {
-	f := FromBucketError(fmt.Errorf("failed to create bucket %q: %w", "b", metadata.ErrContended))
-	if f.Code != codes.Unavailable || f.Reason != pb.Reason_REASON_OUTCOME_UNKNOWN {
-		t.Errorf("got %+v, want an unknown outcome", f)
+func TestRetryableBucketErrorsAreNotInternal(t *testing.T) {
+	for _, cause := range []error{metadata.ErrContended, metadata.ErrEpochPending} {
+		f := FromBucketError(fmt.Errorf("failed to create bucket %q: %w", "b", cause))
+		if f.Code != codes.Unavailable || f.Reason != pb.Reason_REASON_OUTCOME_UNKNOWN {
+			t.Errorf("got %+v, want an unknown outcome", f)
+		}
 	}
 }
