@@ -96,7 +96,7 @@ type Options struct {
 
 // Open detects the compression, encoding and format of a file, and reads its header.
 func Open(file io.Reader, o Options) (*Reader, error) {
-	text, changed, err := decodeText(bufio.NewReaderSize(file, detectionBytes))
+	text, changed, err := decodeText(bufio.NewReaderSize(file, detectionBytes), 0)
 	if err != nil {
 		return nil, err
 	}

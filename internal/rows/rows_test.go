@@ -216,3 +216,17 @@ func TestRowsFromAnOpenPipe(t *testing.T) {
 		}
 	}
 }
+
+func TestNestedCompressionIsLimited(t *testing.T) {
+	file := `{"id": 1}`
+	for layers := 1; layers <= 4; layers++ {
+		file = compressWith(t, func(w io.Writer) io.WriteCloser { return gzip.NewWriter(w) }, file)
+		got, _, err := readAll(t, file, Auto, "id")
+		if layers <= 3 && (err != nil || len(got) != 1) {
+			t.Errorf("%d layers: got %q, %v", layers, got, err)
+		}
+		if layers > 3 && (err == nil || !strings.Contains(err.Error(), "more than 3 layers")) {
+			t.Errorf("%d layers: got %v, want a rejection", layers, err)
+		}
+	}
+}

@@ -18,6 +18,9 @@ import (
 // maxZstdWindow limits the memory that decompressing a zstd file may require.
 const maxZstdWindow = 128 << 20
 
+// maxCompressionLayers limits nested compression, because each layer needs its own decoder.
+const maxCompressionLayers = 3
+
 // unsupportedFormats lists the magic numbers of formats that the user must convert first.
 var unsupportedFormats = []struct{ magic, name string }{
 	{"PK\x03\x04", "a zip archive or a workbook: extract it, or save it as CSV"},
@@ -32,13 +35,17 @@ var unsupportedFormats = []struct{ magic, name string }{
 
 // NewTextReader returns the content of a text file, decompressed and in UTF-8 without a byte order mark.
 func NewTextReader(file io.Reader) (io.Reader, error) {
-	text, _, err := decodeText(bufio.NewReader(file))
+	text, _, err := decodeText(bufio.NewReader(file), 0)
 	return text, err
 }
 
 // decodeText decompresses a file and converts it to UTF-8 without a byte order mark. changed
-// reports whether the text differs from the file's bytes.
-func decodeText(in *bufio.Reader) (text *bufio.Reader, changed bool, err error) {
+// reports whether the text differs from the file's bytes. layers is the number of compression
+// layers that have already been removed.
+func decodeText(in *bufio.Reader, layers int) (text *bufio.Reader, changed bool, err error) {
+	if layers > maxCompressionLayers {
+		return nil, false, fmt.Errorf("the file has more than %d layers of compression", maxCompressionLayers)
+	}
 	head, err := in.Peek(8)
 	if err != nil && !errors.Is(err, io.EOF) {
 		return nil, false, fmt.Errorf("failed to read the file: %w", err)
@@ -77,7 +84,7 @@ func decodeText(in *bufio.Reader) (text *bufio.Reader, changed bool, err error) 
 		}
 		return bufio.NewReaderSize(transform.NewReader(in, strictUTF16{order: order}), detectionBytes), true, nil
 	}
-	text, _, err = decodeText(bufio.NewReaderSize(decompressed, detectionBytes))
+	text, _, err = decodeText(bufio.NewReaderSize(decompressed, detectionBytes), layers+1)
 	return text, true, err
 }
 
