@@ -107,6 +107,10 @@ func (s *leaseStore) observe(ctx context.Context, notify func(*Info) bool) error
 		if err != nil && (!isTransient(err) || !workers.Sleep(ctx, retryDelay)) {
 			return err
 		}
+		if first { // WaitChange would block while there is no leader
+			current, err = s.get(ctx)
+			continue
+		}
 		var v *client.Version
 		if v, err = s.client.WaitChange(ctx, s.bucket, s.key(), known); err == nil {
 			current = nil

@@ -114,3 +114,20 @@ func TestOrdinaryBucket(t *testing.T) {
 		}
 	})
 }
+
+func TestObserveReportsNoLeaderAfterFailedRead(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		l := connect(t, memcluster.Start(t, 3))
+		l.cut(true)
+		defer time.AfterFunc(time.Minute, func() { l.cut(false) }).Stop()
+		ctx, cancel := context.WithTimeout(t.Context(), 5*time.Minute)
+		defer cancel()
+		for leader, err := range NewElection(l.Client, "shop").Observe(ctx) {
+			if leader != nil || err != nil {
+				t.Errorf("got %v, %v, want no leader", leader, err)
+			}
+			return
+		}
+		t.Error("Observe did not report the initial state")
+	})
+}

@@ -86,10 +86,13 @@ func (h *Held) Release() error {
 // recordRenewal records a successful write of the lease and resets the expiry timer.
 func (h *Held) recordRenewal(info Info) {
 	h.mu.Lock()
-	defer h.mu.Unlock()
 	h.info, h.renewErr = info, nil
-	if h.ctx.Err() == nil {
+	stillHeld := h.ctx.Err() == nil
+	if stillHeld {
 		h.expiryTimer.Reset(time.Until(info.Until))
+	}
+	h.mu.Unlock() // the callback may call Until
+	if stillHeld {
 		h.store.notifyExtended(info.Until)
 	}
 }

@@ -284,3 +284,20 @@ func TestOptions(t *testing.T) {
 		}
 	}
 }
+
+func TestOnExtendedMayCallUntil(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		var held atomic.Pointer[Held]
+		var matches atomic.Int32
+		held.Store(acquire(t, connect(t, memcluster.Start(t, 3)), "job", OnExtended(func(until time.Time) {
+			if h := held.Load(); h != nil && h.Until().Equal(until) {
+				matches.Add(1)
+			}
+		})))
+		time.Sleep(time.Minute)
+		release(t, held.Load())
+		if matches.Load() == 0 {
+			t.Error("Until never returned the callback's argument")
+		}
+	})
+}

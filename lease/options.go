@@ -49,8 +49,7 @@ func Bucket(name string) Option { return func(o *options) { o.bucket = name } }
 func NoWait() Option { return func(o *options) { o.noWait = true } }
 
 // OnExtended registers a callback that runs when the lease is acquired and after each renewal. Its
-// argument is the lease's new end time, by the local clock. The callback must not block. With
-// [Acquire], it runs while the [Held] is locked, so it must not call [Held.Until] or
+// argument is the lease's new end time, by the local clock. The callback must not block or call
 // [Held.Release].
 func OnExtended(f func(until time.Time)) Option { return func(o *options) { o.onExtended = f } }
 
