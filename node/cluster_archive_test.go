@@ -7,6 +7,7 @@ import (
 	"os"
 	"path/filepath"
 	"slices"
+	"strings"
 	"testing"
 	"time"
 
@@ -240,4 +241,16 @@ func TestRestoreIntoAnotherCluster(t *testing.T) {
 	wantReason(t, "a time to come", err, pb.Reason_REASON_ARCHIVE)
 	_, err = after.Admin(0).RestoreBucket(t.Context(), &pb.RestoreBucketRequest{Bucket: "nothing", To: "x"})
 	wantReason(t, "no such bucket", err, pb.Reason_REASON_UNKNOWN_BUCKET)
+}
+
+func TestRestoreRejectsBucketWithUnreachableItems(t *testing.T) {
+	c := besideOthers(t, testcluster.Options{Nodes: 3, Configure: newArchive(t)})
+	c.createBucket(&pb.Bucket{Name: "live", N: 1})
+	c.put(0, &pb.PutRequest{Bucket: "live", Key: key("k", ""), Value: []byte("v")})
+	owners, others := c.Owners("live", []byte("k"))
+	c.Stop(owners[0])
+	_, err := c.Admin(others[0]).RestoreBucket(t.Context(), &pb.RestoreBucketRequest{Bucket: "default", To: "live"})
+	if err == nil || !strings.Contains(err.Error(), "may have items on unreachable nodes") {
+		t.Errorf("got %v, want a rejection of the destination", err)
+	}
 }

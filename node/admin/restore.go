@@ -41,8 +41,10 @@ func (s *backupHandler) RestoreBucket(
 		return nil, rpcerr.Invalid(pb.Reason_REASON_INVALID_ARGUMENT,
 			"both the bucket to restore and the destination bucket must be specified")
 	}
-	if exists && target.Restore == nil && !s.isBucketEmpty(ctx, target) {
-		return nil, bucketOccupiedRPCError(errNotEmpty(target))
+	if exists && target.Restore == nil {
+		if err := s.bucketHandler.checkEmpty(ctx, target); err != nil {
+			return nil, bucketOccupiedRPCError(err)
+		}
 	}
 	p, err := s.backup.Planner.Plan(ctx, req)
 	if err != nil {
@@ -101,10 +103,12 @@ func (s *backupHandler) startRestore(
 		b, err = s.state.Catalog().AllowPartialRestore(ctx, target)
 	case target == nil || target.Restore != nil:
 		b, err = s.state.Catalog().CreateForRestore(ctx, settings, p.Restore)
-	case s.isBucketEmpty(ctx, target): // checked again, because planning may have taken minutes
-		b, err = s.state.Catalog().BeginRestoreInto(ctx, target, settings, p.Restore)
 	default:
-		return nil, bucketOccupiedRPCError(errNotEmpty(target))
+		// Check again, because planning may have taken minutes.
+		if err := s.bucketHandler.checkEmpty(ctx, target); err != nil {
+			return nil, bucketOccupiedRPCError(err)
+		}
+		b, err = s.state.Catalog().BeginRestoreInto(ctx, target, settings, p.Restore)
 	}
 	switch {
 	case errors.Is(err, metadata.ErrOtherRestore):
@@ -114,17 +118,6 @@ func (s *backupHandler) startRestore(
 	}
 	s.log.Info("bucket restore started", "bucket", b.Name, "from", p.Bucket.GetName(), "at", p.At.Next().Time())
 	return b.Proto(), nil
-}
-
-// isBucketEmpty reports whether a bucket has no items, like the default bucket of a new cluster.
-func (s *backupHandler) isBucketEmpty(ctx context.Context, b *metadata.Bucket) bool {
-	usage := b.Proto()
-	s.bucketHandler.fillUsageEstimates(ctx, []*pb.Bucket{usage})
-	return usage.Items != nil && usage.GetItems() == 0
-}
-
-func errNotEmpty(b *metadata.Bucket) error {
-	return &backup.DestinationOccupiedError{Bucket: b.Name, Reason: "is not empty"}
 }
 
 // bucketOccupiedRPCError converts a *backup.DestinationOccupiedError to an RPC error.

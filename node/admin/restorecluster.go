@@ -91,8 +91,8 @@ func (s *backupHandler) previewBuckets(
 			preview.Bucket, out.Resumed = target.Proto(), append(out.Resumed, name)
 		case target.Restore != nil:
 			err = &backup.DestinationOccupiedError{Bucket: name, Reason: "is being restored from another backup"}
-		case !s.isBucketEmpty(ctx, target):
-			err = errNotEmpty(target)
+		default:
+			err = s.bucketHandler.checkEmpty(ctx, target)
 		}
 		if err != nil {
 			obstacles = append(obstacles, err.Error())

@@ -5,6 +5,8 @@ import (
 
 	"google.golang.org/protobuf/proto"
 
+	"github.com/starling-db/starling/internal/backup"
+	"github.com/starling-db/starling/internal/metadata"
 	pb "github.com/starling-db/starling/proto/starling/v1"
 	"github.com/starling-db/starling/ring"
 )
@@ -24,11 +26,12 @@ func (s *bucketHandler) localUsage() []*pb.BucketUsage {
 	return out
 }
 
-// fillUsageEstimates estimates the size of each bucket from the usage that all nodes report.
-// Replicas on nodes that do not respond are assumed to be of average size.
-func (s *bucketHandler) fillUsageEstimates(ctx context.Context, buckets []*pb.Bucket) {
-	totals := map[uint64]*pb.BucketUsage{}
-	answered := map[ring.NodeID]bool{s.self: true}
+// collectUsage returns the usage of each bucket, by bucket ID, summed over the nodes that reported it.
+func (s *bucketHandler) collectUsage(
+	ctx context.Context,
+) (totals map[uint64]*pb.BucketUsage, answered map[ring.NodeID]bool) {
+	totals = map[uint64]*pb.BucketUsage{}
+	answered = map[ring.NodeID]bool{s.self: true}
 	add := func(usage []*pb.BucketUsage) {
 		for _, u := range usage {
 			sum := totals[u.GetId()]
@@ -47,6 +50,35 @@ func (s *bucketHandler) fillUsageEstimates(ctx context.Context, buckets []*pb.Bu
 		answered[id] = len(usage) > 0 // earlier releases do not report usage
 		add(usage)
 	})
+	return totals, answered
+}
+
+// checkEmpty returns a *backup.DestinationOccupiedError unless a bucket is known to have no items.
+// At least half of each partition's owners must respond, so that no quorum write is overlooked.
+func (s *bucketHandler) checkEmpty(ctx context.Context, b *metadata.Bucket) error {
+	totals, answered := s.collectUsage(ctx)
+	if u := totals[b.ID]; u == nil || u.GetItems() > 0 {
+		return &backup.DestinationOccupiedError{Bucket: b.Name, Reason: "is not empty"}
+	}
+	epoch := s.state.Snapshot().Epoch
+	for p := range epoch.Partitions() {
+		owners, numAnswered := epoch.Owners(p, epoch.Column(b.ID, b.Group)), 0
+		for _, id := range owners {
+			if answered[id] {
+				numAnswered++
+			}
+		}
+		if 2*numAnswered < len(owners) {
+			return &backup.DestinationOccupiedError{Bucket: b.Name, Reason: "may have items on unreachable nodes"}
+		}
+	}
+	return nil
+}
+
+// fillUsageEstimates estimates the size of each bucket from the usage that all nodes report.
+// Replicas on nodes that do not respond are assumed to be of average size.
+func (s *bucketHandler) fillUsageEstimates(ctx context.Context, buckets []*pb.Bucket) {
+	totals, answered := s.collectUsage(ctx)
 	layout := s.state.Snapshot().Epoch.Base
 	for _, b := range buckets {
 		copies := 0.0 // number of full copies of the bucket on the nodes that responded
