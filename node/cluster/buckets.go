@@ -107,23 +107,43 @@ func (c *BucketResolver) RefreshCoalesced(ctx context.Context) bool {
 	return c.lastRefreshOK
 }
 
-// RefreshMetadata merges the metadata of enough peers to form a majority with this node.
-// It returns false if too few respond.
+// RefreshMetadata merges the metadata of enough peers to learn every committed bucket change. It
+// returns false if too few peers respond.
 func (c *BucketResolver) RefreshMetadata(ctx context.Context) bool {
 	var wg sync.WaitGroup // one goroutine per member
 	defer wg.Wait()
 	ctx, cancel := context.WithTimeout(ctx, PeerQueryTimeout)
 	defer cancel()
 	others := slices.Collect(c.view.LivePeers())
-	results := make(chan error, len(others))
-	for _, id := range others {
-		wg.Go(func() { results <- c.peers.PullMetadata(ctx, id) })
+	type result struct {
+		peer ring.NodeID
+		err  error
 	}
-	needed := len(c.view.Snapshot().Members()) / 2
-	for pending := len(others); pending > 0 && needed > 0; pending-- {
-		if err := <-results; err == nil {
-			needed--
+	results := make(chan result, len(others))
+	for _, id := range others {
+		wg.Go(func() { results <- result{id, c.peers.PullMetadata(ctx, id)} })
+	}
+	meta, responded := c.view.Snapshot(), []ring.NodeID{c.view.self}
+	for pending := len(others); !isRefreshQuorum(responded, len(meta.Members()), meta.Voters()); pending-- {
+		if pending == 0 {
+			return false
+		}
+		if r := <-results; r.err == nil {
+			responded = append(responded, r.peer)
 		}
 	}
-	return needed == 0
+	return true
+}
+
+// isRefreshQuorum reports whether the nodes that responded are a majority of the members and
+// intersect every majority of the voters. Joining nodes are members but not voters, so they may not
+// have a committed bucket change.
+func isRefreshQuorum(responded []ring.NodeID, numMembers int, voters []ring.NodeID) bool {
+	numVoters := 0
+	for _, id := range responded {
+		if slices.Contains(voters, id) {
+			numVoters++
+		}
+	}
+	return 2*len(responded) > numMembers && 2*numVoters >= len(voters)
 }
