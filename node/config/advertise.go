@@ -6,6 +6,7 @@ import (
 	"net"
 	"net/netip"
 	"strconv"
+	"strings"
 )
 
 // Advertise returns the address to advertise for a listener. The bound argument is the listener's
@@ -22,7 +23,7 @@ func Advertise(bound, override string, interfaces func() ([]net.Addr, error)) (s
 		if given, text, err := net.SplitHostPort(override); err == nil {
 			return net.JoinHostPort(given, text), nil
 		}
-		return net.JoinHostPort(override, port), nil
+		return net.JoinHostPort(strings.Trim(override, "[]"), port), nil
 	}
 	if ip, err := netip.ParseAddr(host); host != "" && (err != nil || !ip.IsUnspecified()) {
 		return bound, nil
@@ -74,7 +75,7 @@ func checkAdvertised(addr string) error {
 	}
 	host, text, err := net.SplitHostPort(addr)
 	if err != nil {
-		host, text = addr, "1"
+		host, text = strings.Trim(addr, "[]"), "1"
 	}
 	if port, err := strconv.ParseUint(text, 10, 16); err != nil || port == 0 {
 		return fmt.Errorf("invalid address %q: the port must be a number from 1 to 65535", truncate(addr))

@@ -329,6 +329,7 @@ func TestAdvertise(t *testing.T) {
 		{"[::]:7401", "", []net.Addr{ifaddr("fd00::7/8")}, "[fd00::7]:7401"},
 		{"0.0.0.0:7401", "db1.example", all, "db1.example:7401"},
 		{"0.0.0.0:7401", "db1.example:9000", all, "db1.example:9000"},
+		{"0.0.0.0:7401", "[fd00::7]", all, "[fd00::7]:7401"},
 		{"nonsense", "", all, ""},
 	} {
 		got, err := Advertise(c.bound, c.override, func() ([]net.Addr, error) { return c.addrs, nil })
