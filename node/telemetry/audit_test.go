@@ -121,3 +121,25 @@ func TestAuditLogInvalidPath(t *testing.T) {
 		}
 	}
 }
+
+func TestFailedRotationKeepsBackups(t *testing.T) {
+	path := filepath.Join(t.TempDir(), "audit")
+	r, err := openRotatingFile(path, 4, 3)
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer r.Close()
+	for i := range 8 {
+		if i == 3 { // from now on, renaming the open file fails
+			if err := os.Remove(path); err != nil {
+				t.Skip(err)
+			}
+		}
+		if _, err := fmt.Fprintf(r, "line %d\n", i); err != nil {
+			t.Fatal(err)
+		}
+	}
+	if got := read(t, path+".3") + read(t, path+".2"); got != "line 0\nline 1\n" {
+		t.Errorf("the backups contain %q", got)
+	}
+}

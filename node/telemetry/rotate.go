@@ -77,8 +77,16 @@ func (r *rotatingFile) Write(line []byte) (int, error) {
 // rotate renames the files. If renaming is not permitted, the file keeps growing and must be
 // rotated externally.
 func (r *rotatingFile) rotate() {
-	for i := r.maxBackups; i > 1; i-- {
-		_ = os.Rename(r.backupPath(i-1), r.backupPath(i)) // the file may not exist yet
+	// Shift the backups only up to the first unused number. Otherwise, if the current file cannot be
+	// renamed, every retry would discard another backup.
+	unused := 1
+	for ; unused < r.maxBackups; unused++ {
+		if _, err := os.Lstat(r.backupPath(unused)); err != nil {
+			break
+		}
+	}
+	for i := unused; i > 1; i-- {
+		_ = os.Rename(r.backupPath(i-1), r.backupPath(i))
 	}
 	if os.Rename(r.path, r.backupPath(1)) == nil {
 		_ = r.Close()
