@@ -125,8 +125,8 @@ type Options struct {
 	Planner      Planner
 	Members      Members
 	StaleHandler StaleHandler
-	// Interval is the time between scheduled sessions with a peer, with 5% jitter. Zero disables
-	// scheduled sessions.
+	// Interval is the time between scheduled anti-entropy sessions with a peer, with 5% jitter.
+	// Zero disables scheduled sessions.
 	Interval time.Duration
 	// Budget provides the rate limit and the repair window (the time of day in which background
 	// repair may run). When the window closes, a scheduled session stops after its current request.

@@ -19,9 +19,9 @@ func PartsToProto(parts []GroupPartition) []*pb.Parts {
 	return out
 }
 
-// ParseParts decodes and validates the partitions listed in a peer's request. The ring has
-// (replication groups × partitions) distinct entries. To bound memory use, ParseParts rejects a
-// list with more than about twice that many.
+// ParseParts decodes and validates the partitions listed in a peer's request. To bound memory use,
+// it rejects a list that has more than about twice as many entries as the ring has pairs of
+// replication group and partition.
 func ParseParts(epoch *ring.Epoch, in []*pb.Parts) ([]GroupPartition, error) {
 	var out []GroupPartition
 	for _, parts := range in {

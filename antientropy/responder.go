@@ -115,7 +115,9 @@ func (a Responder) CompareItems(ctx context.Context, req *pb.CompareItems) (*pb.
 		a.StaleHandler.OnStale(part, gcThreshold)
 		local = a.Store.WatermarksFor(part.Group, firstToken(a.Plan, part.Partition))
 	}
-	peerHashes := make(map[uint64]bool, len(req.GetHashes())) // true if a local item has the hash
+	// peerHashes has a key for each item hash that the peer sent. The value becomes true when a
+	// local item has the same hash.
+	peerHashes := make(map[uint64]bool, len(req.GetHashes()))
 	for _, h := range req.GetHashes() {
 		peerHashes[h] = false
 	}
@@ -174,7 +176,7 @@ func (a Responder) CompareItems(ctx context.Context, req *pb.CompareItems) (*pb.
 		}
 		after = items[len(items)-1].Key
 	}
-	reply.Through = nil // the reply covers the whole page
+	reply.Through = nil // no resume key, because the reply covers the whole requested key range
 	reply.Lacks = missingHashes(req.GetHashes(), peerHashes)
 	return reply, nil
 }
@@ -189,6 +191,7 @@ func missingHashes(hashes []uint64, found map[uint64]bool) []uint64 {
 	return out
 }
 
+// validatePage checks the Merkle leaf range, the number of item hashes and the key range of req.
 func validatePage(plan SyncPlan, req *pb.CompareItems) error {
 	first, count := leafRange(plan, int(req.GetPartition()))
 	from, to := int(req.GetFirstLeaf()), int(req.GetLastLeaf())
@@ -240,8 +243,8 @@ func outgoingWatermarks(c storage.Watermarks) causal.State {
 	return storage.WithWatermarks(c, c, causal.State{})
 }
 
-// decodeWatermarks returns the replica watermarks of a peer's message, as a causal.State without
-// versions. It caps the GC threshold at the low watermark.
+// decodeWatermarks returns the low watermark (Floor) and tombstone GC threshold (PurgeLevel) of a
+// peer's message, as a causal.State without versions. It caps the threshold at the low watermark.
 func decodeWatermarks(req interface {
 	GetFloor() uint64
 	GetPurgeLevel() uint64

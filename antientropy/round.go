@@ -49,10 +49,12 @@ type Round struct {
 	// LowWatermark is the timestamp to which a successful round advances the low watermarks.
 	LowWatermark causal.HLC
 	parts        []*partitionState
-	// requestedPartitions holds the last result of PartitionsToClose for each coordinator. The
-	// coordinator's reply refers to partitions by their index in this list.
+	// requestedPartitions lists, for each coordinator, the partitions in the CloseTimestamp request
+	// sent to it. The coordinator's reply refers to partitions by their index in this list.
 	requestedPartitions map[ring.NodeID][]*partitionState
-	processIDs          map[ring.NodeID]uint64 // recorded by OnTimestampClosed, to detect restarts
+	// processIDs holds each coordinator's process ID at the start of the round. A different ID at
+	// the end shows that the coordinator restarted.
+	processIDs map[ring.NodeID]uint64
 }
 
 // partitionState is the progress of a watermark round for one partition.
@@ -180,8 +182,8 @@ func toSet(list []uint32) map[int]bool {
 	return out
 }
 
-// PairsToSync returns the anti-entropy sessions to run. Call it after all coordinators have
-// replied.
+// PairsToSync returns the pairs of owners that must run an anti-entropy session in this round. Call
+// it after OnTimestampClosed has recorded the replies of all coordinators.
 func (r *Round) PairsToSync() []OwnerPair {
 	type pairKey struct {
 		pair [2]ring.NodeID
@@ -225,8 +227,9 @@ func (r *Round) failUnlessAllClosed(p *partitionState) {
 	}
 }
 
-// OnSynced records the result of a pair's session, which must have started after the call to
-// PairsToSync. unresolved lists the partitions in which an item could not be repaired.
+// OnSynced records the result of the anti-entropy session between a pair of owners. The session
+// must have started after the call to PairsToSync. unresolved lists the partitions in which an item
+// could not be repaired.
 func (r *Round) OnSynced(pair OwnerPair, unresolved []uint32, err error) {
 	isUnresolved := toSet(unresolved)
 	for _, p := range r.parts {

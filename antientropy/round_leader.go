@@ -39,7 +39,8 @@ type RoundPeer interface {
 	// Sync runs anti-entropy between a pair of owners. It returns the partitions in which an item
 	// could not be repaired.
 	Sync(ctx context.Context, pair OwnerPair) (unresolved []uint32, err error)
-	// Advance sends the round's result to an owner.
+	// Advance asks the owner update.Node to raise its low watermarks and tombstone GC thresholds
+	// after a successful round.
 	Advance(ctx context.Context, epoch uint64, lowWatermark causal.HLC, update WatermarkUpdate) error
 }
 
@@ -82,8 +83,8 @@ type RoundLeader struct {
 	mu sync.Mutex
 	// nextDue holds the time of the next round for each partition that this node leads.
 	nextDue map[GroupPartition]time.Time
-	// requestedRoundTime is the time last passed to ScheduleAllAt. Every partition needs a round
-	// that starts at or after that time.
+	// requestedRoundTime is the time for which ScheduleAllAt last requested a round of all
+	// partitions. If a partition's round starts earlier, the partition is due again at this time.
 	requestedRoundTime time.Time
 	failures           map[GroupPartition]RoundFailure
 	stats              RoundStats
@@ -123,9 +124,9 @@ func (r *RoundLeader) ShortenBackoff() {
 	workers.Notify(r.wake)
 }
 
-// ScheduleAllAt makes a round due for every partition no later than the given time. A round that
-// starts before that time does not satisfy the request, so another round follows it. ScheduleAllAt
-// does not block.
+// ScheduleAllAt requests a watermark round at the given time for every partition that this node
+// leads. A round that is due earlier still runs, and is followed by another. ScheduleAllAt does not
+// block.
 func (r *RoundLeader) ScheduleAllAt(at time.Time) {
 	r.mu.Lock()
 	defer r.mu.Unlock()

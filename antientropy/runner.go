@@ -22,8 +22,8 @@ type Runner struct {
 
 	mu    sync.Mutex
 	peers map[ring.NodeID]*peerSchedule // bounded by the cluster size
-	// lastSynced records when each partition was last synced with each peer, by any kind of
-	// session. Scheduled sessions skip recently synced partitions.
+	// lastSynced records when each partition was last synced with each peer, whether on schedule or
+	// on demand. Scheduled sessions skip recently synced partitions.
 	lastSynced map[ring.NodeID]map[GroupPartition]time.Time
 	stats      Stats
 	// wake signals Run to check for due sessions. It has capacity 1.
@@ -32,8 +32,8 @@ type Runner struct {
 
 // peerSchedule is the scheduling state for one peer.
 type peerSchedule struct {
-	// lastSuccess is when the last full session succeeded. Until one succeeds, it is the time when
-	// the peer was added to the schedule.
+	// lastSuccess is when anti-entropy last succeeded for all data shared with the peer. Until
+	// then, it is the time when the peer was added to the schedule.
 	lastSuccess time.Time
 	// nextDue is when the next session is due.
 	nextDue time.Time
@@ -97,9 +97,9 @@ func (r *Runner) Run(ctx context.Context) {
 
 // runScheduled syncs the partitions that have not been synced with the peer recently.
 func (r *Runner) runScheduled(ctx context.Context, id ring.NodeID) error {
-	// With 5% jitter, two scheduled sessions are at least 19/20 of the interval apart. This cutoff
-	// therefore never skips a partition because the previous scheduled session synced it. It skips
-	// only partitions that were synced later, for example by a watermark round.
+	// Skip partitions that were synced since the previous scheduled session, for example by a
+	// watermark round. With 5% jitter, that session was at least 19/20 of the interval ago, so the
+	// partitions that only it synced are not skipped.
 	since := r.opts.Now().Add(-r.opts.Interval * 19 / 20)
 	for _, shared := range r.opts.Planner.Plan(id).Groups {
 		unsynced := r.unsyncedSince(id, shared, since)
@@ -108,7 +108,9 @@ func (r *Runner) runScheduled(ctx context.Context, id ring.NodeID) error {
 		}
 		_, err := r.runSession(ctx, id, Scope{Group: shared.Group, Partitions: unsynced}, true)
 		if errors.Is(err, errWindowClosed) {
-			return err // not a failure; the peer remains due
+			// The time of day for background repair has ended. This is not a failure, so leave the
+			// peer due; it is synced when the repair window next opens.
+			return err
 		}
 		if err != nil {
 			r.reschedule(id, err)
@@ -228,7 +230,9 @@ func (r *Runner) runSession(
 	if !scope.DryRun && scope.Bucket == 0 && err == nil {
 		r.markSynced(id, sess.plan, scope, start, sess.Doubtful)
 	}
-	windowClosed := errors.Is(err, errWindowClosed) // not a failure; the peer remains due
+	// Stopping at the end of the daily repair window is not a failure. The peer is not rescheduled,
+	// so it is still due when the window next opens.
+	windowClosed := errors.Is(err, errWindowClosed)
 	if scope.isFullRepair() && !windowClosed {
 		r.reschedule(id, err)
 	}
@@ -260,7 +264,8 @@ func (r *Runner) recordStats(sess *session, failed bool) {
 	}
 }
 
-// reschedule records the result of a full session with a peer and sets the next due time.
+// reschedule records the result of syncing all shared data with a peer, and sets the time of the
+// next anti-entropy session with that peer.
 func (r *Runner) reschedule(id ring.NodeID, err error) {
 	now := r.opts.Now()
 	r.mu.Lock()

@@ -41,7 +41,7 @@ func (s Scope) isFullRepair() bool {
 	return !s.DryRun && s.Partitions == nil && s.Bucket == 0 && s.Group == 0
 }
 
-// stepCostBytes is the fixed cost of one session step (one request and its local reads), expressed
+// requestOverheadBytes is the fixed cost of one anti-entropy request and its local reads, expressed
 // in bytes. session.yield charges this cost, plus the bytes transferred, to the budget that
 // throttles background work.
 const stepCostBytes = 4 << 10
@@ -50,8 +50,10 @@ const stepCostBytes = 4 << 10
 // background repair may run) ends.
 var errWindowClosed = errors.New("antientropy: the repair window has closed")
 
-// yield lets foreground work run before the next step of a background session. Only scheduled
-// sessions stop when the repair window closes; watermark rounds and rebuilds run to completion.
+// yield pauses a background anti-entropy session (one with scope.Group set) before its next
+// request, so that foreground work can run. If the repair window has closed, it returns
+// errWindowClosed, but only for scheduled sessions. Watermark rounds and rebuilds run to
+// completion.
 func (sess *session) yield(ctx context.Context) error {
 	if sess.scope.Group == 0 {
 		return nil

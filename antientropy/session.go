@@ -18,7 +18,8 @@ import (
 // MaxDryRunKeys is the maximum number of differing keys that a dry run reports.
 const MaxDryRunKeys = 100
 
-// Scope selects the data that a session compares. The zero value selects all shared data.
+// Scope selects the data that an anti-entropy session compares. The zero value selects all data
+// that both nodes own.
 type Scope struct {
 	// Partitions lists the partitions to compare in ascending order. Nil selects all shared
 	// partitions, and is valid only if Group is zero.
@@ -50,7 +51,8 @@ func (s Scope) selectPartitions(shared SharedGroup) []int {
 	return out
 }
 
-// exceedsPlan reports whether the scope requires a partition that is not in the plan.
+// exceedsPlan reports whether the scope requires a partition that the two nodes do not both own,
+// according to plan. Only a scope with Group set requires all of its partitions.
 func (s Scope) exceedsPlan(plan SyncPlan) bool {
 	if s.Group == 0 {
 		return false
@@ -75,8 +77,8 @@ type session struct {
 	partition            int // the partition being compared
 	// scheduled is true if the Runner's schedule started the session, rather than a caller.
 	scheduled bool
-	// chargedBytes is the value of CompareResponse.Bytes at the last call to the yield method.
-	// Those bytes have already been charged to the budget for background work.
+	// chargedBytes is how many of the transferred bytes (CompareResponse.Bytes) have already been
+	// charged to the rate limit for background work. See session.yield.
 	chargedBytes uint64
 	// CompareResponse accumulates the session's results.
 	*pb.CompareResponse
@@ -190,8 +192,9 @@ func (sess *session) syncPartition(ctx context.Context, shared SharedGroup) erro
 type leafSpan struct{ first, last, numDiffering int }
 
 // coalesceLeaves groups the sorted indexes of differing Merkle tree leaves into ranges. It joins
-// two ranges if all leaves between them are empty. Each range costs at least one request and one
-// fsync. Joining ranges lets an empty replica pay that cost once per page instead of once per item.
+// two ranges if all leaves between them are empty locally. Each range costs at least one request
+// and one fsync. Without joining, an empty replica could pay that cost for every item that it
+// fetches, instead of once per batch of items.
 func coalesceLeaves(leaves []int, isEmpty func(int) bool) (runs []leafSpan) {
 	for _, leaf := range leaves {
 		if n := len(runs); n > 0 {
@@ -277,7 +280,7 @@ func (sess *session) recordDifferences(local []storage.LeafItem, resp *pb.Compar
 		}
 		seen[string(key)] = true
 		if sess.Unlike++; len(sess.Keys) < MaxDryRunKeys {
-			k, _ := decodeKey(key) // already validated; see newMerge
+			k, _ := decodeKey(key) // cannot fail: the key is local or was validated by fetchItems
 			sess.Keys = append(sess.Keys, &pb.ItemAddress{
 				BucketId: k.Bucket, PartitionKey: k.Partition, SortKey: k.Sort,
 			})
@@ -360,10 +363,13 @@ func (sess *session) fetchItems(
 		switch _, known := shared.policy(k.Bucket); {
 		case !known:
 			sess.markUnresolved()
-		case sess.opts.Peer.Observe(decoded.state.MaxHLC()) != nil: // skip only this item
+		case sess.opts.Peer.Observe(decoded.state.MaxHLC()) != nil:
+			// The local clock rejected the item's timestamp. Skip this item, but keep the others.
 			sess.Refused++
 			sess.markUnresolved()
-			resp.Damaged = true // the skipped item must not be treated as purged
+			// Without this flag, reconcile could conclude that the peer lacks the skipped item
+			// because it purged the item's tombstone, and drop the local versions.
+			resp.Damaged = true
 		default:
 			items = append(items, decoded)
 		}
@@ -433,8 +439,9 @@ func (sess *session) reconcile(
 			localErr = err
 		}
 	}
-	// The reverse is also possible: the peer may have missed a delete whose tombstone this node has
-	// purged. Push the local state of the fetched items, so that the peer drops deleted versions.
+	// If the local tombstone GC threshold (PurgeLevel) exceeds the peer's low watermark (Floor),
+	// the peer may have missed a delete whose tombstone this node has purged. Push the local state
+	// of the fetched items, so that the peer drops the deleted versions.
 	if outgoingWatermarks(watermarks).PurgeLevel > peerWatermarks.Floor {
 		for _, item := range items {
 			if !slices.ContainsFunc(missing, func(key []byte) bool { return bytes.Equal(key, item.key) }) {
@@ -518,7 +525,8 @@ func (sess *session) recordMerge(err error, counter *uint64, side string) error 
 	return nil
 }
 
-// markUnresolved records that the current partition may still differ after the session.
+// markUnresolved adds the current partition to sess.Doubtful, the list of partitions whose replicas
+// may still differ after the anti-entropy session.
 func (sess *session) markUnresolved() {
 	if n := len(sess.Doubtful); n == 0 || sess.Doubtful[n-1] != uint32(sess.partition) {
 		sess.Doubtful = append(sess.Doubtful, uint32(sess.partition))

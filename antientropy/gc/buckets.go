@@ -32,6 +32,7 @@ type ReaperOptions struct {
 
 // Leadership selects the member that performs cluster-wide cleanup.
 type Leadership interface {
+	// IsFirstLiveMember reports whether this node is the first live member of the ring layout.
 	IsFirstLiveMember() bool
 }
 
@@ -94,8 +95,9 @@ func (r *BucketReaper) RunDataDeletion(ctx context.Context, state *metadata.Mana
 // performs the purge. It runs until ctx is done.
 func (r *BucketReaper) RunMetadataPurge(ctx context.Context, state *metadata.Manager, leader Leadership) {
 	for workers.Sleep(ctx, metadataPurgeInterval) {
-		// A node's two deletion passes are two request timeouts apart. If a bucket was dropped
-		// before this cutoff, most nodes have therefore finished deleting its data.
+		// A node deletes a dropped bucket's data twice, two request timeouts apart, to catch writes
+		// that were in flight. Most nodes have therefore finished with the buckets dropped before
+		// upTo.
 		upTo := causal.NewHLC(r.opts.Clock.WallTime().Add(-2*r.opts.RequestTimeout-metadataPurgeInterval).UnixMilli(), 0)
 		if err := state.PruneOrphanBuckets(ctx); err != nil && ctx.Err() == nil {
 			r.opts.Logger.Warn("failed to record that the local data of dropped buckets has been deleted", "error", err)

@@ -13,17 +13,18 @@ import (
 // watermark that a watermark round proposes. The leader of the partition's rounds keeps this
 // record.
 //
-// A node that was an eligible coordinator in an earlier ring may still hold hints, and such nodes
-// are not tracked. After a ring change, every member therefore takes part in a partition's rounds
-// until that member reports no old hints. One report is enough: afterwards the member can acquire
-// hints only as a current coordinator, and current coordinators take part in every round.
+// A node that was an eligible coordinator in an earlier ring may still hold hints, and there is no
+// list of such nodes. After a ring change, every member therefore takes part in a partition's
+// rounds until that member reports no old hints. One report is enough: afterwards the member can
+// acquire hints only if it is an eligible coordinator in the current ring, and those nodes take
+// part in every round.
 //
 // The record is not persisted. A new or restarted leader asks all members again, which is safe.
 type noHintConfirmations struct {
 	mu    sync.Mutex
 	epoch uint64
-	// The members that have confirmed, by partition. The map covers only one ring epoch, which
-	// bounds its size.
+	// confirmedByPartition holds, for each partition, the members that have confirmed that they
+	// have no old hints. It covers only one ring epoch, which bounds its size.
 	confirmedByPartition map[antientropy.GroupPartition]map[ring.NodeID]bool
 }
 

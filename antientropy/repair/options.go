@@ -73,8 +73,8 @@ type Options struct {
 	Rollback   *rollback.Detector
 	Purger     *gc.Purger
 	Budget     *budget.Budget
-	// Interval is the time between scheduled sessions with a peer, and between the watermark rounds
-	// of a partition. Zero disables both.
+	// Interval is the time between scheduled anti-entropy sessions with a peer, and between the
+	// watermark rounds of a partition. Zero disables both.
 	Interval       time.Duration
 	RequestTimeout time.Duration
 	// Stopping is canceled when the node starts to shut down.

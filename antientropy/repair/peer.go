@@ -16,8 +16,9 @@ import (
 	"github.com/starling-db/starling/storage"
 )
 
-// sessionPeer implements antientropy.Peer. It sends on the peer stream for bulk transfers, so that
-// anti-entropy does not delay client requests.
+// sessionPeer implements antientropy.Peer: it sends the requests of anti-entropy sessions to other
+// nodes. It uses the stream for bulk transfers, so that anti-entropy does not delay client
+// requests.
 type sessionPeer struct{ opts *Options }
 
 func (p sessionPeer) Call(

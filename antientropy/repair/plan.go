@@ -34,7 +34,8 @@ func (s *Sessions) Plan(id ring.NodeID) antientropy.SyncPlan {
 	})
 }
 
-// responderPlan returns all the buckets and partitions that this node and the given peer both own.
+// responderPlan returns the buckets and partitions that the given peer may ask this node to
+// compare: all that both nodes own, or will both own after the current rebalance.
 func (s *Sessions) responderPlan(id ring.NodeID) antientropy.SyncPlan {
 	return s.SharedPlan(s.opts.Self, id, (*ring.Epoch).Shares)
 }

@@ -51,7 +51,7 @@ func (b *Rebuilder) Run(ctx context.Context) {
 // owner that the replica has not yet synced with. It then finishes the rebuilds that are complete.
 func (b *Rebuilder) Rebuild(ctx context.Context, r *RebuildState) {
 	if b.opts.Store.MerkleTrees().NeedsRecount() {
-		return // unverified Merkle hashes could hide differences
+		return // until the Merkle hashes are recomputed from the items, they could hide differences
 	}
 	epoch := b.opts.State.Epoch()
 	if bits := watermark.PartitionBits(epoch); r.ByPartition == nil || bits != r.PartitionBits {
@@ -140,7 +140,9 @@ func (b *Rebuilder) rebuildFromOwner(
 		return errTreesUnverified
 	}
 	if err != nil || after.GetProcess() != before.GetProcess() {
-		return err // after a restart, the owner may have lost data that it had at the start
+		// If the process ID changed, the owner restarted during the sync and may have lost data.
+		// err is then nil, but no progress is recorded, so the next pass syncs again.
+		return err
 	}
 	if b.opts.Peers.EpochNumber() != epoch || b.opts.Watermarks.PartitionBits() != r.PartitionBits {
 		return errRingChanged
@@ -159,7 +161,9 @@ func (b *Rebuilder) rebuildFromOwner(
 			if err != nil {
 				return err
 			}
-			b.opts.Watermarks.WakeRebuild() // restart the rebuild at the higher GC threshold
+			// The other owner's tombstone GC threshold is higher than the one that this rebuild
+			// started with. Restart the rebuild with the higher threshold.
+			b.opts.Watermarks.WakeRebuild()
 		default:
 			r.ByPartition[p].MarkSynced(id, start.LowWatermark, !start.Rebuilding && !end.Rebuilding)
 		}

@@ -29,7 +29,8 @@ func (r *Rounds) CloseTimestamp(ctx context.Context, epoch uint64, m *pb.Attest)
 	if err := r.opts.Peers.RequireSameEpoch(current, epoch); err != nil {
 		return nil, err
 	}
-	// Refuse during a restore, which writes items with timestamps below the new low watermark.
+	// Refuse while a bucket is being restored from a backup. The restore writes items with old
+	// timestamps, which would be below the low watermark that this round proposes.
 	if len(r.opts.State.Snapshot().RestoringBuckets()) > 0 {
 		return nil, rpcerr.NotReady("a bucket is being restored")
 	}
@@ -56,8 +57,9 @@ func (r *Rounds) CloseTimestamp(ctx context.Context, epoch uint64, m *pb.Attest)
 			return nil, &rpcerr.Fault{Code: codes.FailedPrecondition, Reason: pb.Reason_REASON_INVALID_ARGUMENT,
 				Message: "this node cannot take part in the anti-entropy watermark round while a topology change is in progress"}
 		}
-		// In epoch 0, only eligible coordinators take part. In later epochs any member may be
-		// asked, because it may have coordinated writes in an earlier epoch.
+		// Until the ring first changes (epoch 0), only the partition's eligible coordinators
+		// (guardians) take part in a watermark round. Afterwards the leader may ask any member,
+		// because the member may have coordinated writes under an earlier ring.
 		if current.Number == 0 && !current.IsGuardian(p.Partition, p.Group, r.opts.Self) {
 			return nil, &rpcerr.Fault{Code: codes.FailedPrecondition, Reason: pb.Reason_REASON_INVALID_ARGUMENT,
 				Message: fmt.Sprintf("this node is not an eligible coordinator for partition %d at N=%d",
@@ -167,9 +169,9 @@ func (r *Rounds) AdvanceWatermarks(ctx context.Context, epoch uint64, m *pb.Rais
 			if c.Rebuilding {
 				return
 			}
-			// The new GC threshold is the minimum of the low watermarks that the owners reported in
-			// the round. This owner was among them, so the threshold should not exceed
-			// c.LowWatermark.
+			// gcThresholds[part] is the minimum of the low watermarks that the owners, including
+			// this node, reported in the round. It should therefore not exceed c.LowWatermark; the
+			// min is a safeguard.
 			c.GCThreshold = max(c.GCThreshold, min(gcThresholds[part], c.LowWatermark))
 			c.LowWatermark = max(c.LowWatermark, lowWatermark)
 		})

@@ -39,7 +39,9 @@ func (p roundPeer) CloseTimestamp(
 	reply, err := p.sendCloseTimestamp(ctx, id, epoch, &pb.Attest{
 		At: uint64(at), Through: uint64(lowWatermark), Parts: antientropy.PartsToProto(parts),
 	})
-	// The round treats a malformed reply as a failure, so do not record one.
+	// Record the partitions for which the node has no old hints, but only if the reply is well
+	// formed, with a process ID and one low watermark (Floors) per partition. The watermark round
+	// treats any other reply as a failure.
 	if err == nil && reply.GetProcess() != 0 && len(reply.GetFloors()) == len(parts) {
 		r.noHintConfirmations.recordReply(epoch, id, parts, reply.GetHinted())
 	}

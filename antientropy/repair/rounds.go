@@ -36,10 +36,11 @@ func NewRounds(s *Sessions) *Rounds {
 	return r
 }
 
-// Run leads rounds as they become due, until ctx is done.
+// Run leads watermark rounds as they become due, until ctx is done.
 func (r *Rounds) Run(ctx context.Context) { r.leader.Run(ctx) }
 
-// ShortenBackoff shortens the backoff of partitions whose rounds keep failing. It does not block.
+// ShortenBackoff schedules an earlier retry for partitions whose watermark rounds keep failing. It
+// does not block.
 func (r *Rounds) ShortenBackoff() { r.leader.ShortenBackoff() }
 
 // Stats returns the cumulative counters of the rounds that this node led.
@@ -56,11 +57,12 @@ func (r *Rounds) ExpediteRounds() {
 	r.leader.ScheduleAllAt(r.opts.Clock.WallTime().Add(r.maxWriteDuration() + time.Second))
 }
 
-// ScheduleEarly requests a round soon, if this node leads the partition. It does not block.
+// ScheduleEarly schedules a watermark round for a partition soon, if this node leads the
+// partition's rounds. It does not block.
 func (r *Rounds) ScheduleEarly(group, partition int) { r.leader.ScheduleEarly(group, partition) }
 
-// LedPartitions returns the partitions, across all replication groups, whose first reachable owner
-// is this node. It returns none during a topology change.
+// LedPartitions returns the partitions whose watermark rounds this node leads, in all replication
+// groups. The leader is the first reachable owner. The result is empty during a topology change.
 func (r *Rounds) LedPartitions() (out []antientropy.GroupPartition) {
 	for _, participants := range r.Assignment().Parts {
 		out = append(out, participants.GroupPartition)
@@ -116,16 +118,18 @@ func (r *Rounds) ObserveEpoch() bool {
 	}
 }
 
-// knewEpochBefore reports whether this node learned of epoch before the timestamp h. Before it
-// learned of the epoch, the node took part in writes that were routed with the previous ring. A
-// watermark round at the new epoch may not include the nodes that acknowledged those writes.
+// knewEpochBefore reports whether this node learned of epoch before h, the low watermark that a
+// watermark round proposes. If not, the round is unsafe. Until the node learned of the epoch, it
+// took part in writes that were routed with the previous ring, and a round at the new epoch may not
+// include the nodes that acknowledged those writes.
 func (r *Rounds) knewEpochBefore(h causal.HLC, epoch uint64) bool {
 	seen := r.lastEpoch.Load()
 	return epoch == 0 || seen.epoch == epoch && seen.observedAt < h
 }
 
-// Assignment returns the partitions whose first reachable owner is this node. It is empty
-// during a restore, and during and shortly after a topology change.
+// Assignment returns the partitions whose watermark rounds this node leads, because it is their
+// first reachable owner. It is empty during a restore, and during and shortly after a topology
+// change.
 func (r *Rounds) Assignment() antientropy.RoundAssignment {
 	snap := r.opts.State.Snapshot()
 	if !snap.Bootstrapped() || snap.Epoch.Joint() || len(snap.RestoringBuckets()) > 0 {

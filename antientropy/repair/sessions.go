@@ -19,7 +19,8 @@ import (
 	"github.com/starling-db/starling/storage"
 )
 
-// Sessions initiates and serves a node's anti-entropy sessions.
+// Sessions initiates and serves a node's anti-entropy sessions. In a session, two owners compare
+// their Merkle trees and exchange the items that differ.
 type Sessions struct {
 	opts   *Options
 	peer   sessionPeer
@@ -36,7 +37,7 @@ func NewSessions(o Options) *Sessions {
 	return s
 }
 
-// ScheduleNow makes a session with a peer due immediately. It does not block.
+// ScheduleNow makes an anti-entropy session with a peer due immediately. It does not block.
 func (s *Sessions) ScheduleNow(id ring.NodeID) { s.runner.ScheduleNow(id) }
 
 // Stats returns the cumulative counters of the sessions that this node initiated.
@@ -156,7 +157,7 @@ func (s *Sessions) Compare(ctx context.Context, req *pb.CompareRequest) (*pb.Com
 	}
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
-	// A session can take an hour and must not delay shutdown.
+	// Cancel the anti-entropy session when the node shuts down, because it can run for an hour.
 	defer context.AfterFunc(s.opts.Stopping, cancel)()
 	result, err := s.runner.Sync(ctx, peer, scope)
 	if errors.Is(err, antientropy.ErrNothingShared) && scope.Group == 0 {
@@ -165,8 +166,9 @@ func (s *Sessions) Compare(ctx context.Context, req *pb.CompareRequest) (*pb.Com
 	return result, err
 }
 
-// HandleSession serves a request from a session's initiator. Both nodes must be at the same
-// epoch, because a partition number can denote a different range in another epoch.
+// HandleSession serves one request of an anti-entropy session that a peer initiated. Both nodes
+// must be at the same epoch, because a partition number can denote a different range in another
+// epoch.
 func (s *Sessions) HandleSession(ctx context.Context, from ring.NodeID, m *pb.PeerRequest) (*pb.PeerReply, error) {
 	if err := s.opts.Peers.RequireSameEpoch(s.opts.State.Epoch(), m.GetEpoch()); err != nil {
 		return nil, err

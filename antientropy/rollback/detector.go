@@ -68,7 +68,7 @@ type Options struct {
 // concurrent use.
 type Detector struct {
 	opts            Options
-	startClockBound causal.HLC // persisted clock bound at startup
+	startClockBound causal.HLC // the upper limit on this node's timestamps that was on disk at startup
 
 	// peerClockBounds and peerLogPositions hold the clock bounds and write-ahead log positions that
 	// peers reported.
@@ -172,7 +172,7 @@ func (d *Detector) CheckClockRollback(reported causal.HLC) bool {
 // later instead.
 func (d *Detector) CheckLogRollback(id ring.NodeID, process uint64, r *pb.RememberedLog) {
 	if _, known := d.peerLogPositions.get(id); process == 0 || !known && !d.isMember(id) {
-		return // older releases do not report log positions
+		return // the peer is not a member, or runs an older release that reports no log positions
 	}
 	d.peerLogPositions.record(id, process, 0, d.isMember)
 	lostPosition := d.peerLogPositions.confirmOrDetectRollback(id, r, d.opts.Store.ProcessID(),
@@ -197,7 +197,7 @@ func (d *Detector) CheckLogRollback(id ring.NodeID, process uint64, r *pb.Rememb
 // startup, it marks all local replicas as rebuilding. It then durably advances the clock bound and
 // log position to the reported values, so that the next startup does not detect the same rollback.
 func (d *Detector) HandleRollback() {
-	d.rollbackSem <- struct{}{} // the holder blocks only on disk I/O
+	d.rollbackSem <- struct{}{} // no timeout is needed: the semaphore's holder waits only for disk I/O
 	defer func() { <-d.rollbackSem }()
 	d.mu.Lock()
 	reported, handled := d.reportedPosition, d.handledPosition
@@ -216,7 +216,7 @@ func (d *Detector) HandleRollback() {
 	if err == nil {
 		err = errors.Join(d.opts.Store.SetHLCBound(reported.clockBound), d.opts.Store.LogPosition().AdvanceTo(reported.walPosition))
 	}
-	if err != nil { // the next report of the rollback retries
+	if err != nil { // HandleRollback runs again when a peer next reports the rollback
 		d.opts.Logger.Error("failed to mark this node's replicas as needing a rebuild", "error", err)
 		return
 	}
@@ -254,6 +254,8 @@ func (d *Detector) epochNumber() uint64 {
 	return 0
 }
 
+// saveConfirmations durably records which peers have confirmed that this node's write-ahead log was
+// not rolled back. It logs a failure instead of returning it.
 func (d *Detector) saveConfirmations() {
 	if err := d.peerLogPositions.saveConfirmations(d.opts.Store); err != nil {
 		d.opts.Logger.Warn(
@@ -263,13 +265,13 @@ func (d *Detector) saveConfirmations() {
 }
 
 // CheckWithPeers queries all live members for evidence of a disk rollback. Call it before serving.
-// Members that are unreachable now supply their evidence later: pings carry their records of this
-// node's position, and anti-entropy carries their GC thresholds.
+// A member that is unreachable now can still reveal a rollback later. Pings carry its record of how
+// far this node's disk had progressed, and anti-entropy carries its tombstone GC thresholds.
 func (d *Detector) CheckWithPeers(ctx context.Context, peers WatermarkFetcher) {
 	d.mu.Lock()
 	d.ownershipKnown = true
 	d.mu.Unlock()
-	d.HandleRollback()    // handle reports that arrived in earlier Hello messages
+	d.HandleRollback()    // handle any rollback that a connection handshake has already revealed
 	var wg sync.WaitGroup // one goroutine per member
 	for _, m := range d.opts.State.Snapshot().Members() {
 		if m.ID != d.opts.Self && d.opts.Members.Alive(m.ID) {
@@ -289,9 +291,9 @@ func (d *Detector) checkWithPeer(ctx context.Context, peers WatermarkFetcher, id
 	if d.CheckClockRollback(causal.HLC(reply.GetRemembered())) {
 		d.HandleRollback()
 	}
-	// Adopt the peer's closed timestamp: the peer has promised to reject new writes up to that
-	// time. The timestamp covers every watermark round that the peer took part in, so adopting it
-	// restores any promises that this node made in those rounds and then lost.
+	// Adopt the peer's closed timestamp (Attested), the time up to which it rejects new writes. A
+	// disk rollback may have lowered this node's own closed timestamp. The peer's value is at least
+	// as high as any that this node promised in a watermark round in which both took part.
 	if closed := causal.HLC(reply.GetAttested()); closed > d.opts.Store.WatermarkStore().ClosedTimestamp() &&
 		d.opts.Clock.Observe(closed) == nil {
 		if err := d.opts.Store.WatermarkStore().CloseTimestamp(ctx, closed); err != nil {

@@ -18,8 +18,9 @@ import (
 // confirms the startup position.
 type logPositions struct {
 	*peerPositions
-	// confirmedVersion is the value of the change counter peerPositions.version when a peer last
-	// confirmed this node's log position. saveConfirmations persists the state up to this version.
+	// versionAtLastConfirmation is the value that the change counter peerPositions.version had when
+	// a peer last confirmed this node's log position. saveConfirmations skips its write if that
+	// version is already on disk.
 	confirmedVersion uint64
 }
 
@@ -27,9 +28,10 @@ func newLogPositions() *logPositions {
 	return &logPositions{peerPositions: newPeerPositions("node/logs", numClockFields+1)}
 }
 
-// markAllUnconfirmed records that every member has yet to confirm startPosition, this node's log
-// position at startup. If a member never confirmed an earlier startup, its entry keeps that earlier
-// position. markAllUnconfirmed also discards the entries of former members.
+// markAllUnconfirmed records that startPosition, this node's write-ahead log position at startup,
+// has yet to be checked against each member's record of this node. If that check is still pending
+// from an earlier startup, the member's entry keeps the earlier position. markAllUnconfirmed also
+// discards the entries of former members.
 func (l *logPositions) markAllUnconfirmed(startPosition uint64, members []ring.NodeID) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -57,8 +59,9 @@ func (l *logPositions) recordedPosition(id ring.NodeID) *pb.RememberedLog {
 // startPosition, the disk was rolled back, and the result is the recorded position. Otherwise the
 // member is marked as confirmed, and the result is 0.
 //
-// startPosition is this node's log position at startup. If the member never confirmed an earlier
-// startup, the check uses the lower of the two startup positions.
+// startPosition is this node's log position at startup, and process is its current process ID. If
+// this check never succeeded for the member after an earlier startup, it uses the lower of the two
+// startup positions, so that later writes cannot hide a rollback.
 func (l *logPositions) confirmOrDetectRollback(
 	id ring.NodeID, r *pb.RememberedLog, process, startPosition uint64,
 ) uint64 {
@@ -97,10 +100,12 @@ func (l *logPositions) confirmAll() {
 	l.confirmedVersion = l.version
 }
 
-// saveConfirmations durably records which members have confirmed this node's startup log position.
-// This must happen before a member learns a new log position. Otherwise, after a restart, this node
-// would compare the member's newer record with the old, unconfirmed startup position and detect a
-// false rollback. Concurrent calls share writes.
+// saveConfirmations durably records which members have confirmed that this node's log was not
+// rolled back at startup. Concurrent calls share writes.
+//
+// It must finish before a member learns a new log position. Suppose that this node starts at
+// position 100, a member records 150, and this node restarts without having saved the confirmation.
+// It would compare 150 with the still unconfirmed 100, and detect a false rollback.
 func (l *logPositions) saveConfirmations(s *storage.Store) error {
 	l.mu.Lock()
 	confirmed := l.confirmedVersion
@@ -112,7 +117,8 @@ func (l *logPositions) saveConfirmations(s *storage.Store) error {
 	return err
 }
 
-// initLogPositions starts log position tracking for the stored membership.
+// initLogPositions records that this node's write-ahead log position at startup has yet to be
+// checked for a rollback with each other member.
 func (d *Detector) initLogPositions() {
 	var members []ring.NodeID
 	if snap := d.opts.State.Snapshot(); snap.Bootstrapped() {
@@ -123,7 +129,9 @@ func (d *Detector) initLogPositions() {
 		}
 	}
 	if len(members) == 0 {
-		d.opts.Store.ActorAllocator().AllowDurableActors() // no other node can hold a write that this disk has lost
+		// Reusing actors (writer IDs) from before the restart is safe without a rollback check,
+		// because there is no other node that could hold a write that this disk has lost.
+		d.opts.Store.ActorAllocator().AllowDurableActors()
 	}
 	d.peerLogPositions.markAllUnconfirmed(d.opts.Store.LogPosition().AtOpen(), members)
 }
@@ -143,7 +151,7 @@ const (
 func (d *Detector) RunLogPositionSaver(ctx context.Context) {
 	l := d.peerLogPositions
 	save := d.newSaver(l.peerPositions)
-	var syncDue <-chan time.Time // nil if everything is durable
+	var syncDue <-chan time.Time // fires when saved positions need an fsync; nil if all are durable
 	for {
 		select {
 		case <-ctx.Done():

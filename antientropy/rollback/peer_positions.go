@@ -24,7 +24,7 @@ import (
 // persisted so that they survive a cluster-wide power loss.
 type peerPositions struct {
 	metaKey            string // key of the storage metadata record
-	numPersistedFields int    // number of leading peerPosition fields that are persisted
+	numPersistedFields int    // number of uint64 values that encode writes per member
 	changedCh          chan struct{}
 	// saveSem serializes saves, so that an older state never overwrites a newer one. Only its
 	// holder writes durableVersion, the latest version known to be on disk.
@@ -44,7 +44,7 @@ func newPeerPositions(metaKey string, numFields int) *peerPositions {
 }
 
 // numClockFields is the number of uint64 values persisted per member for clock bounds:
-// peerPosition's processID, four supersededProcesses, current and maxBeforeRestart.
+// peerPosition's processID, four supersededProcesses, maxSinceRestart and maxBeforeRestart.
 const numClockFields = 7
 
 func newClockPositions() *peerPositions { return newPeerPositions("node/remembered", numClockFields) }
@@ -56,11 +56,11 @@ type peerPosition struct {
 	supersededProcesses [4]uint64 // earlier process IDs, most recent first
 	current             uint64    // highest value reported by the member's current process
 	maxBeforeRestart    uint64    // highest value reported by earlier processes
-	// unconfirmedStartPosition is this node's own log position at startup. It becomes 0 once the
-	// member has reported its record of this node's log for comparison. If this node restarts
-	// before that report, the field keeps the earlier position. Otherwise, writes made after a disk
-	// rollback could advance the log far enough to hide the rollback. The field is not used for
-	// clock bounds.
+	// unconfirmedStartPosition is this node's own write-ahead log position at startup, not the
+	// member's. It is kept until the member's record of this node confirms that the disk was not
+	// rolled back, and is 0 afterwards. If this node restarts first, the field keeps the earlier
+	// position. Otherwise, writes made after a disk rollback could advance the log far enough to
+	// hide the rollback. The field is not used for clock bounds.
 	unconfirmedStartPosition uint64
 }
 
@@ -104,7 +104,7 @@ func (p *peerPositions) markChangedLocked() {
 	workers.Notify(p.changedCh)
 }
 
-// get returns a member's recorded position, if any.
+// get returns the clock bound or write-ahead log position recorded for a member, if any.
 func (p *peerPositions) get(id ring.NodeID) (pos peerPosition, known bool) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -114,8 +114,8 @@ func (p *peerPositions) get(id ring.NodeID) (pos peerPosition, known bool) {
 
 const positionsFormatVersion = 1
 
-// encode returns the serialized state and its version. The encoding is a format byte followed by
-// each member's ID and fields, in ascending ID order.
+// encode returns the serialized p.byNode and the current value of the change counter p.version. The
+// encoding is a format byte followed by each member's ID and fields, in ascending ID order.
 func (p *peerPositions) encode() ([]byte, uint64) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -161,9 +161,10 @@ func (p *peerPositions) decode(b []byte) (map[ring.NodeID]peerPosition, error) {
 	return out, nil
 }
 
-// save writes the state and returns its size. If sync is set, it waits until the write is durable.
+// save writes all members' recorded positions to the store and returns their encoded size. If sync
+// is set, it waits until the write is durable.
 func (p *peerPositions) save(s *storage.Store, sync bool) (bytes int, err error) {
-	p.saveSem <- struct{}{} // the holder blocks only on disk I/O
+	p.saveSem <- struct{}{} // no timeout is needed: the semaphore's holder waits only for disk I/O
 	defer func() { <-p.saveSem }()
 	b, version := p.encode()
 	if !sync {
@@ -213,7 +214,8 @@ func (d *Detector) loadPeerPositions() error {
 	return nil
 }
 
-// clockSaveInterval bounds how long a peer's clock bound remains unsaved.
+// clockSaveInterval is how often the clock bounds (upper limits on timestamps) that peers reported
+// are saved to disk.
 const clockSaveInterval = 10 * time.Second
 
 // RunClockBoundSaver periodically persists the clock bounds that peers reported, until ctx is done.

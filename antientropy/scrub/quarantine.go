@@ -22,7 +22,7 @@ const (
 	// minRepairPause is the minimum time between passes over the damaged items, so that a
 	// frequently read corrupt item cannot keep a CPU busy.
 	minRepairPause = 50 * time.Millisecond
-	// damagedPageSize is the number of damaged items listed per call.
+	// quarantinePageSize is the number of quarantined items that one call to Quarantine.List returns.
 	damagedPageSize = 256
 )
 
@@ -139,12 +139,16 @@ func (s *Scrubber) repairItem(ctx context.Context, key storage.Key) (bool, error
 	snap := s.opts.State.Snapshot()
 	b, ok := snap.BucketByID(key.Bucket)
 	if !ok || !snap.Bootstrapped() {
-		return false, errUnknownBucket // dropping a bucket also deletes its damaged items
+		// If the bucket was dropped, this error does not persist, because deleting a bucket's data
+		// also deletes its quarantined items.
+		return false, errUnknownBucket
 	}
 	m := storage.RepairRequest{Key: key, Policy: b.Policy}
 	item := causal.ItemKey{Bucket: key.Bucket, Partition: key.Partition, Sort: key.Sort}
 	if uint64(ring.TokenOf(key.Bucket, key.Partition)) != key.Token {
-		m.DropIfHandedOff = true // the key itself is corrupt, so no request can address this record
+		// The key itself is corrupt: its ring token is not the hash of its partition key. No
+		// request can address this record, so ask the store to drop it.
+		m.DropIfHandedOff = true
 		return s.opts.Store.Quarantine().Repair(ctx, m)
 	}
 	// During a rebalance, use both the current and the future owners.
@@ -164,8 +168,8 @@ func (s *Scrubber) repairItem(ctx context.Context, key storage.Key) (bool, error
 }
 
 // convergeOwners reads an item from all the given owners and returns the merged state. It also
-// writes that state to each owner whose copy differs. The corrupt record may have been the source
-// of hints for those owners, and these writes take the place of the lost hints.
+// writes that state to each owner whose copy differs. This node may have had hints to send its own
+// record to those owners. The record is now corrupt, so these writes replace that hinted handoff.
 func (s *Scrubber) convergeOwners(
 	ctx context.Context, item causal.ItemKey, b *metadata.Bucket, epoch uint64, owners []ring.NodeID,
 ) (causal.State, error) {

@@ -70,14 +70,14 @@ type Scrubber struct {
 
 	verifiedBytes, verifiedRecords atomic.Uint64
 	numQuarantined, numRepaired    atomic.Uint64
-	awaitingRepair                 atomic.Int64 // number of currently damaged items
+	awaitingRepair                 atomic.Int64 // number of quarantined items not yet repaired
 	// lastPassMillis is the Unix time at which the last full pass ended. Until a pass has
 	// completed, it is the start of the first pass, or 0 if none has started.
 	lastPassMillis atomic.Int64
 	// repairWake signals that there are new damaged items or that a failed repair may now succeed.
 	// It has capacity 1.
 	repairWake chan struct{}
-	// indexWake tells RunIndexLoop that a scrub pass over the item records has ended. It has
+	// indexScrubWake tells RunIndexLoop that a scrub pass over the item records has ended. It has
 	// capacity 1.
 	indexWake chan struct{}
 }
@@ -148,7 +148,9 @@ func (s *Scrubber) scrubPass(ctx context.Context, p storage.ScrubProgress) (stor
 			total.CorruptItems+result.CorruptItems
 		if err == nil && result.CorruptItems > 0 && s.quarantineCorrupt(ctx) > 0 {
 			s.TriggerRepair()
-			continue // rescan: the store remembers only a limited number of corrupt records
+			// Scan the same range again. The store remembers only a limited number of corrupt keys,
+			// so the range may have more corrupt records than were just quarantined.
+			continue
 		}
 		if err == nil {
 			p.Position = next

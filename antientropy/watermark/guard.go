@@ -15,11 +15,11 @@ import (
 type Guard struct {
 	store    *storage.Store
 	stopping context.Context
-	sem      chan struct{} // held across the fsync of an update
+	sem      chan struct{} // the lock itself; an update holds it until its fsync completes
 }
 
-// NewGuard returns the Guard for the watermarks in store. Once the context stopping is canceled,
-// the Guard can no longer write to the store.
+// NewGuard returns the Guard for the watermarks in store. The Guard uses the given context for its
+// writes to the store, so canceling the context stops them.
 func NewGuard(stopping context.Context, store *storage.Store) *Guard {
 	return &Guard{store: store, stopping: stopping, sem: make(chan struct{}, 1)}
 }
@@ -39,7 +39,9 @@ func (g *Guard) Lock() (release func()) {
 // Call it before storing the epoch, and call done once the epoch is in effect. Watermarks are
 // locked until then.
 func (g *Guard) PrepareEpochChange(from, to *ring.Epoch) (done func(), err error) {
-	newGroups := make(map[int][]int) // keyed by the group that the buckets leave
+	// newGroups maps each existing replication group to the new groups that its buckets move to.
+	// ring.Epoch calls a replication group a column.
+	newGroups := make(map[int][]int)
 	for c := from.Columns() + 1; c <= to.Columns(); c++ {
 		resized, _ := to.Resized(c)
 		newGroups[resized.Made] = append(newGroups[resized.Made], c)

@@ -78,8 +78,9 @@ func (t *Table) isBeingStreamed(part antientropy.GroupPartition) (bool, error) {
 	) == transfer.ReplicaIncoming, nil
 }
 
-// raiseGCThreshold raises the GC threshold of replicas that are still being streamed to this node,
-// so that they reject versions purged elsewhere. It does not change their low watermarks.
+// raiseGCThreshold raises the tombstone GC threshold of replicas that are still being streamed to
+// this node. The replicas then reject deleted versions whose tombstones other owners have purged.
+// It does not change their low watermarks.
 func (t *Table) raiseGCThreshold(
 	ctx context.Context, parts func(bits int) []antientropy.GroupPartition, gcThreshold causal.HLC,
 ) error {

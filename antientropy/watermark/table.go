@@ -40,7 +40,7 @@ type Options struct {
 // Table reads and updates the watermarks of the local replicas. It is safe for concurrent use.
 type Table struct {
 	opts Options
-	// rebuildWake is the channel that RebuildNeeded returns. It has capacity 1.
+	// rebuildWake signals that a replica may need rebuilding. It has capacity 1.
 	rebuildWake chan struct{}
 	// servingSince is when this node started serving, or nil before that.
 	servingSince atomic.Pointer[time.Time]
@@ -52,7 +52,8 @@ func NewTable(o Options) *Table { return &Table{opts: o, rebuildWake: make(chan 
 // RebuildNeeded returns a channel that receives a value when a replica may need rebuilding.
 func (t *Table) RebuildNeeded() <-chan struct{} { return t.rebuildWake }
 
-// WakeRebuild signals RebuildNeeded. It does not block.
+// WakeRebuild wakes the loop that rebuilds replicas, which waits on RebuildNeeded. It does not
+// block.
 func (t *Table) WakeRebuild() { workers.Notify(t.rebuildWake) }
 
 // Get returns this node's watermarks for a partition.
@@ -110,8 +111,8 @@ func (t *Table) Update(
 	return t.updateSelected(ctx, func(int) []antientropy.GroupPartition { return parts }, update)
 }
 
-// UpdateUnlessSplit is like Update, but does nothing unless the ring still has 2^bits partitions. A
-// split renumbers the partitions.
+// UpdateUnlessSplit is like Update, but does nothing unless the ring still has 2^bits partitions.
+// Splitting the ring into more partitions renumbers them, which would make parts out of date.
 func (t *Table) UpdateUnlessSplit(
 	ctx context.Context, parts []antientropy.GroupPartition, bits int,
 	update func(antientropy.GroupPartition, *storage.Watermarks),

@@ -18,8 +18,8 @@ import (
 // item and not in its header, because headers are not encrypted.
 const AccessPrefix = "access/"
 
-// SealAccess encrypts contents as an access copy (see AccessPrefix). Like Seal, it returns a reader
-// of the encrypted object and the object's size.
+// SealAccess encrypts contents, an encoded snapshot of the users and permissions, as an archive
+// object. Like Seal, it returns a reader of the encrypted object and the object's size.
 func (k Key) SealAccess(name AccessName, rand io.Reader, contents []byte) (io.Reader, int64, error) {
 	var p Packer
 	var packed bytes.Buffer
@@ -32,7 +32,8 @@ func (k Key) SealAccess(name AccessName, rand io.Reader, contents []byte) (io.Re
 	return k.Seal(name.String(), rand, nil, Blocks{Sizes: p.BlockSizes, Bytes: &packed})
 }
 
-// ReadAccess reads and decrypts the contents of an access copy.
+// ReadAccess decrypts and returns the snapshot of users and permissions that SealAccess stored in
+// o.
 func (o *Object) ReadAccess() ([]byte, error) {
 	for item, err := range o.Items(0, o.NumBlocks()) {
 		return bytes.Clone(item.State), err
@@ -40,9 +41,9 @@ func (o *Object) ReadAccess() ([]byte, error) {
 	return nil, &DamagedError{o.Name, errors.New("the access copy is empty")}
 }
 
-// AccessFingerprint returns the hash of contents that goes into the name of an access copy (see
-// AccessPrefix). The hash is keyed, so that the name cannot be used to confirm a guess of the
-// contents.
+// AccessFingerprint hashes contents, an encoded snapshot of the users and permissions. The hash
+// becomes part of the snapshot's object name. It is keyed, so that the name cannot be used to
+// confirm a guess of the contents.
 func (k Key) AccessFingerprint(contents []byte) uint64 {
 	mac := hmac.New(sha256.New, k[:])
 	mac.Write([]byte("starling access fingerprint\x00"))

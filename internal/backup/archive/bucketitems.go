@@ -9,7 +9,8 @@ import (
 	"golang.org/x/sync/singleflight"
 )
 
-// indexCache holds an object's bucket index, so that concurrent readers fetch it once.
+// indexCache holds an object's bucket index, which lists the blocks that contain each bucket's
+// items. Concurrent readers share one fetch of the index.
 type indexCache struct {
 	// prefetched holds the leading bytes of the object that Open read. They often include the
 	// index.

@@ -64,7 +64,7 @@ func (d *decoder) listLen(minSize int) int { return int(d.uvarint(uint64(len(d.b
 
 func (d *decoder) bytes() []byte { return d.take(int(d.uvarint(math.MaxInt32))) }
 
-// blockSizes decodes the output of AppendSizes.
+// blockSizes decodes the number of blocks and the size in bytes of each, as written by AppendSizes.
 func (d *decoder) blockSizes() []int {
 	sizes := make([]int, d.listLen(1))
 	for i := range sizes {

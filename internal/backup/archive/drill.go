@@ -5,8 +5,8 @@ import (
 	"time"
 )
 
-// DrillPrefix is the name prefix of the notes that hold the reports of drills (rehearsals of a
-// restore or failover). The drill's start time follows the prefix.
+// DrillPrefix is the name prefix of the archive objects that hold the reports of drills (rehearsals
+// of a restore or failover). The drill's start time follows the prefix.
 const DrillPrefix = "note/drill-"
 
 // DrillName returns the name of the report of a drill that started at the given time. Names sort by

@@ -6,8 +6,8 @@ import (
 	"github.com/starling-db/starling/causal"
 )
 
-// NumLeaves is the number of leaves into which full backups divide the token space. A token's leaf
-// is its top 16 bits.
+// NumLeaves is the number of equal ranges, called leaves, into which full backups divide the ring.
+// The top 16 bits of an item's ring token (key hash) are the number of its leaf.
 const NumLeaves = 1 << 16
 
 // Range describes one token range of a full backup. It holds all items of the backup's buckets in

@@ -23,8 +23,10 @@ import (
 // separates any two runs, so the gap between runs is stored minus one.
 const (
 	numIndexBlocks = 2
-	indexMagic     = 0x184D2A5B // one of zstd's skippable frames; little-endian, like the length
-	indexVersion   = 1
+	// indexMagic is a zstd magic number that marks a skippable frame, which decompressors ignore.
+	// Like the frame's length, it is stored little-endian.
+	indexMagic   = 0x184D2A5B
+	indexVersion = 1
 	// fingerprintBits is the size of the hash of a bucket ID in the index. Buckets whose
 	// fingerprints collide share an entry, so their readers read more but miss nothing.
 	fingerprintBits = 20
@@ -33,8 +35,9 @@ const (
 	maxCoalescedGapBytes = 128 << 10
 )
 
-// bucketIndex maps bucket fingerprints to ascending, non-adjacent runs of blocks. Block 0 is the
-// first block after the index.
+// bucketIndex records which blocks of an object hold each bucket's items. The key is a hash of the
+// bucket ID (see bucketFingerprint). The value lists ranges of block numbers, which are ascending
+// and not adjacent. Block 0 is the first block after the index.
 type bucketIndex map[uint32][]indexRange
 
 func bucketFingerprint(bucket uint64) uint32 {
@@ -120,8 +123,8 @@ func EncodeIndexedLog(l LogHeader, body ObjectBody) (payload []byte, sizes []int
 }
 
 // EncodeIndexedFullBackup returns the header, block sizes and blocks of a full backup with a bucket
-// index. Unlike in EncodeIndexedLog, the runs of blocks are not coalesced, because each range is
-// read with its own request.
+// index. EncodeIndexedLog joins nearby block ranges in the index to save read requests. This
+// function does not, because a restore reads each token range with a separate request anyway.
 func EncodeIndexedFullBackup(b FullBackupHeader, body ObjectBody) (payload []byte, sizes []int, blocks io.ReaderAt) {
 	first := slices.IndexFunc(b.Ranges, func(r Range) bool { return r.NumBlocks > 0 })
 	if first < 0 {
@@ -133,6 +136,7 @@ func EncodeIndexedFullBackup(b FullBackupHeader, body ObjectBody) (payload []byt
 	return b.Append(nil), sizes, blocks
 }
 
+// prependTo returns body's blocks and their sizes, preceded by the two blocks that encode x.
 func (x bucketIndex) prependTo(body ObjectBody) (sizes []int, blocks io.ReaderAt) {
 	frame := x.encode()
 	return append([]int{0, len(frame)}, body.Sizes...), prefixedReader{frame, body.Blocks}
@@ -206,6 +210,8 @@ func decodeIndex(frame []byte, blocks int) (bucketIndex, error) {
 	return x, nil
 }
 
+// blockRuns decodes the ranges of consecutive blocks in one entry of the bucket index. blocks is
+// the number of blocks that follow the index.
 func (d *decoder) blockRuns(blocks int) (runs []indexRange) {
 	for block, more := 0, true; more && d.err == nil; {
 		v := int(d.uvarint(4 * uint64(blocks)))

@@ -11,16 +11,17 @@ import (
 // of the data.
 const NumLanes = 20
 
-// weightDecayPerBatch is the factor by which a bucket's weight (see laneAssignment) shrinks with
-// each batch of items.
+// weightDecayPerBatch is the factor by which a bucket's recent data volume (laneAssignment.weight)
+// decays each time a Packer writes a batch of items.
 const weightDecayPerBatch = 1 - 1.0/256
 
 // laneBalancer assigns buckets to lanes (groups of buckets that share blocks) so that the lanes
 // carry similar amounts of data. A bucket rarely changes its lane, which lets a pack (a merged log
 // object) store all of the bucket's blocks next to each other.
 type laneBalancer struct {
-	buckets     map[uint64]*laneAssignment
-	laneWeights [NumLanes]float64 // sum of the weights in each lane
+	buckets map[uint64]*laneAssignment
+	// laneWeights[i] is the total recent data volume of the buckets in lane i.
+	laneWeights [NumLanes]float64
 }
 
 // laneAssignment holds one bucket's lane (see NumLanes) and recent data volume.
@@ -58,6 +59,7 @@ func (b *laneBalancer) recordBatchSizes(sizes map[uint64]int) {
 	}
 }
 
+// lightestLane returns the lane (group of buckets) with the lowest recent data volume.
 func (b *laneBalancer) lightestLane() int {
 	return slices.Index(b.laneWeights[:], slices.Min(b.laneWeights[:]))
 }

@@ -6,12 +6,13 @@ import (
 	"github.com/starling-db/starling/causal"
 )
 
-// NumSections is the number of block counts in a log segment's header entry. Readers use only their
-// sum. Earlier releases grouped the blocks into one section per token range (see SectionOf). A
-// Packer now counts all blocks in section 0.
+// NumSections is the length of Segment.BlockCounts. The format lets a log segment group its blocks
+// into sections, one for each sixteenth of the ring, as archives from older releases do. A Packer
+// counts all blocks in section 0, and readers use only the sum of the counts.
 const NumSections = 16
 
-// SectionOf returns the top four bits of the token with which an Item.Key begins.
+// SectionOf returns the section (sixteenth of the ring) that an Item.Key belongs to. It is the top
+// four bits of the ring token with which the key begins.
 func SectionOf(key []byte) int {
 	if len(key) == 0 {
 		return 0
@@ -34,7 +35,8 @@ type Segment struct {
 	// Process identifies the server process (one run of a node) that made the changes. It differs
 	// from the object's writer if that process exited before archiving them.
 	Process uint64
-	// BlockCounts adds up to the number of blocks in the segment. See NumSections.
+	// BlockCounts holds the segment's number of blocks, split into NumSections counters for
+	// compatibility with older releases. Only the sum matters.
 	BlockCounts [NumSections]int
 }
 
@@ -43,11 +45,11 @@ type Segment struct {
 //	log = frontier(8) archived(8) count(varint) member* count(varint) segment*
 //	member = node(16) archived(8)
 type LogHeader struct {
-	// Frontier is the segment boundary up to which all nodes had archived their writes, as known to
-	// the writer.
+	// Frontier is the time up to which all nodes had archived their writes, as far as the node that
+	// wrote this header knew. It is a segment boundary.
 	Frontier causal.HLC
-	// ArchivedUntil is the segment boundary up to which all writes of the writer's node are in the
-	// archive, counting this object.
+	// ArchivedUntil is the segment boundary up to which the node that wrote this header has
+	// archived all of its own writes, including those in this object.
 	ArchivedUntil causal.HLC
 	// Members lists the nodes whose changes must be in the archive. It omits nodes that have left,
 	// and dead nodes whose writes their peers have archived. The list is empty if an older release
@@ -85,7 +87,9 @@ func Frontier(latestHeaders map[[16]byte]LogHeader) (h causal.HLC) {
 	minArchived := causal.MaxHLC
 	for _, log := range latestHeaders {
 		if log.ArchivedUntil < h {
-			continue // the node has left the cluster
+			// This node stopped archiving before the frontier h, so it has left the cluster. Ignore
+			// its outdated member list.
+			continue
 		}
 		if !log.listsAllMembers() {
 			return h

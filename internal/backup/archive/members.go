@@ -7,13 +7,16 @@ import (
 	"github.com/starling-db/starling/causal"
 )
 
-// A log header encodes its MembersTruncated and Metadata fields as pseudo-members in the member
-// list. Older releases treat these entries as real members. The values are chosen so that those
-// releases still compute the same result in Frontier:
+// The encoding of a log header has no fields for MembersTruncated and Metadata. They are stored as
+// extra entries (pseudo-members) in the member list. Older releases treat these entries as real
+// members, so the entries must not change the result of the function Frontier, which takes the
+// minimum ArchivedUntil of all members.
 //
-//   - A partial list has an entry with the zero ID and time 0. That node never catches up, so only
-//     the header's Frontier field counts, as with an empty list.
-//   - The metadata entry has the time causal.MaxHLC, so it never holds the frontier back.
+// MembersTruncated is an entry with the zero node ID and ArchivedUntil 0. The minimum is then 0, so
+// only the headers' Frontier fields count, as with an empty list.
+//
+// Metadata is stored in the node ID of an entry whose ArchivedUntil is causal.MaxHLC, which never
+// lowers the minimum.
 
 // HasMember reports whether the header lists a node as a member.
 func (l LogHeader) HasMember(node [16]byte) bool {

@@ -70,7 +70,8 @@ func ParseName(name string) (n Name, ok bool) {
 	end, numEarlier, isPack := strings.Cut(rest, "+")
 	switch Kind(kind) {
 	case KindLog:
-		n.Kind = KindLog // not kind, which would keep name in memory
+		// Assign the constant: kind is a substring of name and would keep all of name in memory.
+		n.Kind = KindLog
 	case KindFullBackup:
 		n.Kind = KindFullBackup
 	default:
@@ -110,7 +111,8 @@ func (p *nameParser) decimal(text string, width int) uint64 {
 	return n
 }
 
-// boundary parses a time in the layout nameTimeLayout.
+// parseSegmentBoundary parses a whole second in the format nameTimeLayout, and returns the last HLC
+// timestamp before that second.
 func (p *nameParser) boundary(text string) causal.HLC {
 	if p.require(len(text) == len(nameTimeLayout) && text[8] == 'T' && text[15] == 'Z'); p.failed {
 		return 0
@@ -129,7 +131,7 @@ func BoundaryBefore(t time.Time) causal.HLC { return causal.NewHLC(t.UnixMilli()
 
 // MetadataName is the name of an object that holds a snapshot of the cluster metadata.
 type MetadataName struct {
-	At          causal.HLC // segment boundary of the snapshot
+	At          causal.HLC // time of the snapshot, as the last HLC timestamp of a second
 	Fingerprint uint64     // distinguishes versions of the metadata
 }
 

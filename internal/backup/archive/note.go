@@ -51,7 +51,9 @@ const (
 
 // RetentionRule selects restore points that are kept beyond the retention period.
 //
-//	rule = kind(1) boundary, or number of days or months(8)
+//	rule = kind(1) value(8)
+//
+// The value is At for RetainPoint, and Count for the other kinds. Sizes are in bytes.
 type RetentionRule struct {
 	Kind  RetentionKind
 	At    causal.HLC // the restore point, for RetainPoint

@@ -138,10 +138,10 @@ type Object struct {
 	Name string
 	// HeaderPayload is the part of the header that depends on the kind of object.
 	HeaderPayload []byte
-	// Salt is random, and differs each time an object is sealed.
+	// Salt is a random input to the object's encryption key. Each call to Seal picks a new one.
 	Salt    [saltSize]byte
 	cipher  cipher.AEAD
-	offsets []int64 // start of each block, followed by the end of the last
+	offsets []int64 // byte offset of each block, followed by the end of the last block
 	read    ReadFunc
 	index   indexCache
 	// fallbackVersions, if not nil, returns the other stored versions of the object, from which
@@ -167,8 +167,9 @@ func (k Key) Open(name string, read ReadFunc) (*Object, error) {
 
 var errInvalidObject = errors.New("not a valid archive object")
 
-// readHeader returns the header of an object, including its authentication tag. The capacity of the
-// result extends over any further bytes that were read.
+// readHeader returns the header of an object, including its authentication tag. The first read may
+// fetch more than the header. Those extra bytes remain available between the length and the
+// capacity of the returned slice.
 func readHeader(read ReadFunc) ([]byte, error) {
 	header, err := readRange(read, 0, firstReadSize)
 	if err != nil {
@@ -274,7 +275,8 @@ func (o *Object) Items(first, end int) iter.Seq2[Item, error] {
 	}
 }
 
-// readBlock fills sealed with the next block of r and decrypts it.
+// readBlock reads the next encrypted block from r into the buffer sealed, which must have the
+// block's size. It returns the block decrypted but still compressed.
 func (o *Object) readBlock(r io.Reader, block int, sealed []byte) ([]byte, error) {
 	n, err := readUntilFull(r, sealed)
 	if err != nil {

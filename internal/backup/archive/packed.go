@@ -10,7 +10,7 @@ import (
 // includes a larger pack (a merge of consecutive log objects) that contains names[i]. It takes O(n
 // log n) time.
 func ContainedInPacks(names []Name) []bool {
-	packs := make(map[uint64]packIndex) // by process
+	packs := make(map[uint64]packIndex) // keyed by Name.Process, the node run that wrote the packs
 	for _, n := range names {
 		if n.NumEarlierMerged > 0 {
 			packs[n.Process] = append(packs[n.Process], packEntry{n.FirstNumber(), n.Number})
@@ -37,12 +37,14 @@ func ContainedInPacks(names []Name) []bool {
 // their first object.
 type packIndex []packEntry
 
+// packEntry describes one pack (merged log object) by the sequence numbers of the objects in it.
 type packEntry struct {
 	firstNumber   uint64
 	maxLastNumber uint64 // the highest object number in this pack or in any earlier entry
 }
 
-// maxNumber returns the highest object number in the packs that start at or before first, or 0.
+// maxNumberInPacksStartingBy returns the highest object number in the packs that start at or before
+// first, or 0.
 func (x packIndex) maxNumber(first uint64) uint64 {
 	i := sort.Search(len(x), func(i int) bool { return x[i].firstNumber > first })
 	if i == 0 {

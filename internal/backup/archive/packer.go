@@ -23,7 +23,8 @@ type BlockContent struct {
 // bucket. The items of one bucket keep their order. A Packer should be reused, because it learns
 // which buckets can share blocks. It is not safe for concurrent use.
 type Packer struct {
-	// BlockCounts counts the blocks written since Begin, in the form of Segment.BlockCounts.
+	// BlockCounts[0] is the number of blocks written since Begin. The other elements stay zero; the
+	// array exists to match Segment.BlockCounts.
 	BlockCounts [NumSections]int
 	// BlockSizes and Contents have an entry for each block written since Begin.
 	BlockSizes []int
@@ -36,8 +37,8 @@ type Packer struct {
 	// move buckets between lanes (groups of buckets that share blocks).
 	lanesPinned bool
 
-	batch              []byte                  // encoded items
-	itemRangesByBucket map[uint64][]indexRange // positions in batch, by bucket
+	batch              []byte                  // encoded items that are not yet in a block
+	itemRangesByBucket map[uint64][]indexRange // byte range of each item in batch, by bucket ID
 	block, compressed  []byte
 }
 
@@ -114,6 +115,8 @@ func (p *Packer) flush() error {
 	return nil
 }
 
+// writeLane writes the batched items of the given buckets as blocks of about BlockSize. The buckets
+// all belong to one lane, a group of buckets that may share blocks.
 func (p *Packer) writeLane(lane int, buckets []uint64) error {
 	p.block = p.block[:0]
 	first := 0 // index of the first bucket in the current block

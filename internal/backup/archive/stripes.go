@@ -13,8 +13,8 @@ import (
 // The header lists a segment once for each stripe in which the segment has blocks. Older releases
 // accept the repeated entries, because large segments have always been written in several parts.
 const (
-	// minStripedSegments is the minimum number of segments for which striping saves enough
-	// requests.
+	// minStripedSegments is the number of segments that a merged log object needs before its blocks
+	// are grouped into stripes. With fewer segments, the grouping saves too few read requests.
 	minStripedSegments = 8
 	// maxStripeOverhead limits the size of the extra header entries that striping needs, as a
 	// fraction of the total size of the blocks.
@@ -36,16 +36,18 @@ type StripePiece struct {
 	Blocks       []int // block indexes within the segment, ascending
 }
 
-// laneSet is a bit set of lanes (see NumLanes).
+// laneSet has bit i set if it contains lane i. A lane is a group of buckets that share blocks.
 type laneSet uint32
 
-// ArrangeInStripes returns the order in which to store the blocks of segments. Each block is in
-// exactly one piece, each segment has at least one piece, and the blocks of each bucket keep their
-// order.
+// ArrangeInStripes returns the order in which a merged log object stores the blocks of segments. It
+// groups the blocks into stripes (see StripePiece), so that one bucket can be read with few
+// requests. Each block is in exactly one piece, each segment has at least one piece, and the blocks
+// of each bucket keep their order.
 func ArrangeInStripes(segments []SegmentBlocks) (pieces []StripePiece) {
 	stripeOf := chooseStripes(segments)
 	var stripes [NumLanes][]StripePiece
-	current := make(map[uint64]int) // the stripe of each bucket since the last flush
+	// current maps a bucket ID to the index in stripes that received the bucket's latest block.
+	current := make(map[uint64]int)
 	flush := func() {
 		pieces = append(pieces, slices.Concat(stripes[:]...)...)
 		stripes = [NumLanes][]StripePiece{}
@@ -83,7 +85,8 @@ func movesToEarlierStripe(s SegmentBlocks, stripeOf [NumLanes]int, current map[u
 }
 
 // chooseStripes maps each lane (group of buckets) to a stripe (contiguous part of the object). It
-// starts with one stripe per lane, and merges the two smallest until the header is small enough.
+// starts with one stripe per lane. Each additional stripe adds entries to the object's header, so
+// it merges the two smallest stripes until those entries fit within maxStripeOverhead.
 func chooseStripes(segments []SegmentBlocks) (stripeOf [NumLanes]int) {
 	if len(segments) < minStripedSegments {
 		return stripeOf

@@ -17,7 +17,7 @@ import (
 const kindAccess archive.Kind = "access"
 
 // accessCopies returns the names of all known snapshots of the users and permissions. It combines
-// the names in the archive's listing with recorded, the names found in the cluster metadata.
+// the names in the archive's listing with the given names, which come from the cluster metadata.
 func (s *inventory) accessCopies(recorded ...string) archive.AccessCopies {
 	names := slices.Clone(recorded)
 	for _, o := range s.accessCopyObjects {
@@ -43,7 +43,8 @@ func (s *inventory) checkAccessCopies(
 			continue
 		}
 		const effect = "users and permissions cannot be restored to the times that need this copy"
-		// A copy that is not listed may have been written during the listing.
+		// Try to open the object even if the listing lacks it, because a node may have written it
+		// while the archive was being listed.
 		o, err := history.Open(ctx, s.store, s.archive.opts.Key, name)
 		if err == nil {
 			_, err = o.ReadAccess()
@@ -55,7 +56,7 @@ func (s *inventory) checkAccessCopies(
 			if err != nil {
 				return nil, err
 			}
-		case !listed[name]: // otherwise it has just been pruned
+		case !listed[name]: // a listed object that is now gone was pruned concurrently
 			problems = append(problems, Problem{Description: name + " is missing; " + effect})
 		}
 	}
@@ -69,7 +70,8 @@ func (s *inventory) unneededAccessCopies(retained archive.Spans) (out []Object) 
 	copies := s.accessCopies()
 	for i := range len(copies) - 1 {
 		if !retained.Overlaps(copies.RestoreTimesUsing(i)) {
-			out = append(out, s.accessCopyObjects[i]) // both are sorted by name
+			// copies and s.accessCopyObjects are both sorted by name, so their indexes match.
+			out = append(out, s.accessCopyObjects[i])
 		}
 	}
 	return out

@@ -8,10 +8,11 @@ import (
 	"github.com/starling-db/starling/internal/backup/history"
 )
 
-// backupUse describes the starting point for restoring a bucket to any time in targetTimes. The
-// starting point is one token range of a full backup, or an empty bucket if there is no backup.
+// restoreStartingPoint describes the starting point for restoring a bucket to any time in
+// targetTimes. The starting point is one token range of a full backup, or an empty bucket if there
+// is no backup.
 type backupUse struct {
-	// backupIndex is the index of the full backup, or -1 if there is none.
+	// backupIndex is an index into inventory.fullBackups, or -1 if there is no full backup.
 	backupIndex int
 	// replayFrom is the time from which such a restore replays the log.
 	replayFrom causal.HLC
@@ -19,16 +20,18 @@ type backupUse struct {
 	targetTimes archive.Span
 }
 
-// findBackupUses determines which full backups a restore of bucket b would use, for every possible
-// target time. For each token range (leaf; see archive.NumLeaves), a restore uses the newest backup
-// that ends by the target time. A backup therefore serves the target times from its own end until
-// the end of the next newer backup.
+// findRestoreStartingPoints determines which full backups a restore of bucket b would use, for
+// every possible target time. For each token range (leaf; see archive.NumLeaves), a restore uses
+// the newest backup that ends by the target time. A backup therefore serves the target times from
+// its own end until the end of the next newer backup.
 //
 // backups must be sorted by history.CompareFullBackups. headers[i] is the header of backups[i], or
 // nil if that backup is damaged.
 func findBackupUses(backups []Object, headers []*archive.FullBackupHeader, b history.Bucket) (out []backupUse) {
 	id, created := b.ID, b.Created
-	supersededAt := make([]causal.HLC, archive.NumLeaves) // per leaf, the time after which a newer backup is used
+	// supersededAt has an entry for each token range (leaf). Restores to times after that entry use
+	// a newer backup, which the loop over headers has already visited.
+	supersededAt := make([]causal.HLC, archive.NumLeaves)
 	for leaf := range supersededAt {
 		supersededAt[leaf] = causal.MaxHLC
 	}

@@ -19,8 +19,8 @@ type BucketReport struct {
 // WasDropped reports whether the bucket has been dropped.
 func (b BucketReport) WasDropped() bool { return b.Dropped != causal.MaxHLC }
 
-// bucketKey identifies a bucket. Unlike a history.Bucket, it does not change when data is restored
-// into the bucket.
+// bucketKey identifies a bucket. It omits the RestoreStartedAt field of history.Bucket, so a bucket
+// keeps the same key when data is restored into it.
 type bucketKey struct {
 	id      uint64
 	created causal.HLC

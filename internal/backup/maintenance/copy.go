@@ -16,9 +16,10 @@ import (
 	"github.com/starling-db/starling/internal/backup/store"
 )
 
-// A partial copy can be restored up to the point that it has reached. A coverage note (see
-// archive.CoveragePrefix) records that point. The objects alone cannot show it, because one node's
-// objects may be copied before another's.
+// An archive that is only partly copied can still be restored, up to the time through which all
+// objects have been copied. Copy records that time in the destination's coverage note, an object
+// that lists the time ranges with a complete log. The copied objects alone do not reveal that time,
+// because one node's objects may be copied before another's.
 
 // CopyResult summarizes the copying of one cluster's objects to another archive.
 type CopyResult struct {
@@ -36,7 +37,9 @@ type CopyResult struct {
 func (a *Archive) OpenCopy(ctx context.Context, dest *store.Store) (*Archive, error) {
 	o := a.opts
 	current := *dest
-	current.Versions = nil // an object that survives only as an older version is to be copied again
+	// Ignore older S3 object versions in the destination. An object that survives only as an older
+	// version then counts as missing, and is copied again.
+	current.Versions = nil
 	o.Store = &current
 	to, err := Open(ctx, o)
 	if !errors.Is(err, store.ErrNotFound) {
@@ -57,7 +60,9 @@ func (a *Archive) OpenCopy(ctx context.Context, dest *store.Store) (*Archive, er
 	if err == nil {
 		err = dest.Create(ctx, archive.MarkerName, object, size)
 	}
-	if err != nil && !errors.Is(err, store.ErrExists) { // Open checks the key of a concurrent copy
+	// ErrExists means that a concurrent copy created the archive first. Open then verifies that it
+	// used the same key.
+	if err != nil && !errors.Is(err, store.ErrExists) {
 		return nil, err
 	}
 	return Open(ctx, o)
@@ -103,7 +108,7 @@ func (a *Archive) Copy(ctx context.Context, to *Archive, cluster string) (*CopyR
 type copyPass struct {
 	src, dst         *inventory
 	result           *CopyResult
-	srcCompleteUntil causal.HLC // src is complete up to this time
+	srcCompleteUntil causal.HLC // src lists every object needed to restore up to this time
 	// initialCoverage holds the time ranges for which the destination's log is already complete,
 	// and finalCoverage holds those for which it will be complete after the pass.
 	initialCoverage, finalCoverage archive.Spans
@@ -130,9 +135,9 @@ func (c *copyPass) copyTo(ctx context.Context, to *Archive, cluster string) (n i
 		c.initialCoverage = c.initialCoverage.Intersect(archive.Spans{{End: c.dst.latestRestorable}})
 	}
 	if len(missing) == 0 {
-		// There are no new objects, so the destination matches the source as of the start of this
-		// pass. Its log is complete wherever the source's log is, so do not cap the recorded time
-		// ranges at srcCompleteUntil.
+		// The destination already has every object that the source had at the start of this pass.
+		// Its log is therefore complete wherever the source's log is. Record all of those time
+		// ranges, including any after srcCompleteUntil.
 		c.result.LatestRestorable = c.srcCompleteUntil
 		return 0, c.dst.writeCoverage(ctx, archive.Union(append(c.initialCoverage, c.finalCoverage...)...))
 	}
@@ -146,7 +151,9 @@ func (c *copyPass) copyTo(ctx context.Context, to *Archive, cluster string) (n i
 		n += len(batch)
 		upTo := c.srcCompleteUntil
 		if n < len(missing) {
-			upTo = min(upTo, missing[n].From) // no remaining object starts earlier
+			// missing is sorted by start time, so every object that starts before missing[n] has
+			// been processed.
+			upTo = min(upTo, missing[n].From)
 		}
 		c.result.LatestRestorable = upTo
 		if err := c.dst.writeCoverage(ctx, archive.Union(
@@ -236,7 +243,7 @@ func (c *copyPass) transfer(ctx context.Context, name string, size int64) error 
 	object := store.ReopenableReader{Reader: r, Reopen: func() (io.Reader, error) {
 		reopened, err := c.src.store.Read(ctx, name, 0, size)
 		if err == nil {
-			_ = r.Close() // its data is no longer needed
+			_ = r.Close() // reopened replaces r, so an error from r does not matter
 			r = reopened
 		}
 		return reopened, err

@@ -45,8 +45,8 @@ type inventory struct {
 	// logs is sorted by history.CompareLogs, fullBackups by history.CompareFullBackups, and
 	// metadata by time.
 	logs, fullBackups, metadata []Object
-	// packedLogs holds the log objects whose contents are also in a pack (a merge of consecutive
-	// log objects).
+	// alreadyMergedLogs holds the log objects whose contents are also in a pack (a merge of
+	// consecutive log objects).
 	packedLogs []Object
 	// accessCopyObjects holds the archived copies of the users and permissions, sorted by name.
 	accessCopyObjects []Object
@@ -54,13 +54,14 @@ type inventory struct {
 	otherEntries []store.Entry
 	// rules holds the decoded retention rules.
 	rules []NamedRule
-	// coverage holds the time ranges whose log is complete, and coverageNotes the names of the
+	// coverage holds the time ranges whose log is complete, and coverageNoteNames the names of the
 	// archive objects that record those ranges.
 	coverage      archive.Spans
 	coverageNotes []string
 	// latestRestorable is the last time that can be restored.
 	latestRestorable causal.HLC
-	// history is set by findLatestRestorable.
+	// history is the view of the listed objects from which restores are planned. It is nil until
+	// findLatestRestorable is called.
 	history *history.History
 	// damaged maps the paths of unreadable objects to their errors.
 	damaged map[string]*archive.DamagedError
@@ -92,7 +93,9 @@ func (a *Archive) buildInventory(ctx context.Context, cluster string) (*inventor
 	return s, err
 }
 
-// splitLogsByPackMembership sorts log objects and divides them between s.logs and s.packedLogs.
+// splitLogsByPackMembership sorts log objects and divides them into two lists. Objects whose
+// contents are also in a pack (a larger, merged log object) go to s.alreadyMergedLogs, and the rest
+// to s.logs.
 func (s *inventory) splitLogsByPackMembership(logs []Object) {
 	slices.SortFunc(logs, func(a, b Object) int { return history.CompareLogs(a.Name, b.Name) })
 	names := make([]archive.Name, len(logs))

@@ -35,7 +35,9 @@ func (p *PrunePlan) ExtendLocks(ctx context.Context, period time.Duration) (int,
 		func(ctx context.Context, name string) error {
 			err := a.opts.Store.Lock(ctx, name, until)
 			if errors.Is(err, store.ErrNotFound) && strings.HasPrefix(name, p.Cluster+"/note/") {
-				return nil // replaced or removed since it was listed
+				// Objects under note/, such as retention rules, may be replaced or removed after
+				// the listing.
+				return nil
 			}
 			return err
 		})

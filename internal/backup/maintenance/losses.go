@@ -11,14 +11,16 @@ import (
 	"github.com/starling-db/starling/internal/backup/history"
 )
 
-// This file computes, for all times at once, whether a restore is possible. History.PlanCut makes
-// the same decision for one bucket and time. Both use History.Gaps.
+// This file computes the set of all times to which the archive can be restored. An actual restore
+// checks only one bucket and time, in history.History.PlanCut. Both get the missing parts of the
+// log from History.Gaps.
 
 // firstBackupGracePeriod is the time allowed for the first full backup after backups are enabled.
 // Until it has passed, a missing full backup is not reported as a problem.
 const firstBackupGracePeriod = time.Minute
 
-// logLoss is a period whose log is missing.
+// logLoss describes a period, logSpan, whose log is missing from the archive, and the effect on
+// restores.
 type logLoss struct {
 	logSpan archive.Span
 	// affectedTimes is the range of restore target times that the loss can affect.
@@ -33,8 +35,9 @@ type logLoss struct {
 // allTime is the span that covers all times.
 var allTime = archive.AllTime[0]
 
-// addProblem adds a problem to the report. log is the period whose log is missing because of the
-// problem. lost holds any times that the problem makes unrestorable regardless of full backups.
+// addProblem adds a problem to the report. The parameter log is the period, possibly empty, whose
+// log the problem makes unavailable. The parameter lost lists target times that the problem makes
+// unrestorable no matter which full backups exist.
 func (v *verifier) addProblem(problem string, log archive.Span, lost ...archive.Span) {
 	v.report.Problems = append(v.report.Problems, Problem{Description: problem})
 	v.losses = append(v.losses, &logLoss{log, allTime, len(v.report.Problems) - 1, lost})
@@ -93,16 +96,18 @@ func (v *verifier) recordUnarchived(periods []archivingPeriod) {
 	}
 }
 
-// findRestorable computes the restorable times. A gap in the log makes all later times unrestorable
-// until the next full backups. Those backups must have low watermarks after the gap, so that a
-// restore does not replay that part of the log.
+// findRestorable computes the times to which the archive can be restored. A restore loads a full
+// backup and replays the log from that backup's low watermark. A gap in the log therefore makes all
+// later times unrestorable, until there are full backups whose low watermarks are after the gap.
 func (v *verifier) findRestorable(headers []*archive.FullBackupHeader, tl *timeline) {
 	lifetimes := tl.clippedLifetimes()
 	slices.SortFunc(lifetimes, func(a, b bucketLifetime) int {
 		return cmp.Or(cmp.Compare(a.ID, b.ID), cmp.Compare(a.Created, b.Created),
 			cmp.Compare(a.RestoreStartedAt, b.RestoreStartedAt))
 	})
-	var noBackup []archive.Span // times at which a restored bucket has no full backup
+	// noBackup collects the times at which a bucket that was filled by a restore has no full backup
+	// yet. Such a bucket cannot be restored from the log alone.
+	var noBackup []archive.Span
 	anyBucket := archive.Union(archive.Span{End: v.latestRestorable})
 	for _, x := range v.losses {
 		anyBucket = anyBucket.Subtract(x.unrestorableTimes)

@@ -51,7 +51,8 @@ type Metadata struct {
 	Archiving                    bool
 	ArchivingChangedAt, LogStart causal.HLC
 	Buckets                      []Bucket
-	// AccessCopy names the newest copy of the users and permissions, if there was one.
+	// AccessCopy is the object name of the newest archived snapshot of the users and permissions,
+	// or empty if there was none.
 	AccessCopy string
 }
 
@@ -59,7 +60,8 @@ type Metadata struct {
 type Bucket struct {
 	ID   uint64
 	Name string
-	// Dropped is causal.MaxHLC if the bucket has not been dropped.
+	// Created and Dropped are the times at which the bucket was created and dropped. Dropped is
+	// causal.MaxHLC if the bucket still exists.
 	Created, Dropped causal.HLC
 	// RestoreStartedAt is when the last restore into the bucket started, or 0. Restoring is set
 	// until that restore ends.
@@ -72,7 +74,7 @@ type Bucket struct {
 // Archive is a backup archive that is open for maintenance.
 type Archive struct {
 	opts      Options
-	batchSize int // overridden in tests
+	batchSize int // objects deleted or copied per batch; a field so that tests can change it
 }
 
 // Open checks that the archive exists and that the key belongs to it.

@@ -101,8 +101,8 @@ func (a *Archive) PlanPrune(ctx context.Context, cluster string, retention time.
 	return p, nil
 }
 
-// findProblems examines the archive as Survey does. If parts are missing, it moves Latest back to
-// the last time that can be restored.
+// findProblems records in p the missing or damaged parts of the archive that prevent restores. If
+// there are any, it moves p.Latest back to the last time that can be restored.
 func (p *PrunePlan) findProblems(ctx context.Context, headers []*archive.FullBackupHeader) error {
 	tl, err := p.inventory.buildTimeline(ctx, archive.AllTime)
 	if err != nil {
@@ -181,9 +181,9 @@ func (p *PrunePlan) Apply(ctx context.Context) (numSkipped int, err error) {
 	if err := s.writeCoverage(ctx, s.coverage.Intersect(p.required.logSpans)); err != nil {
 		return 0, err
 	}
-	// The archive now records which parts of the log are kept, so SetRule rejects any new restore
-	// point that depends on the objects to be deleted. A rule may have been added since PlanPrune,
-	// however, so check the rules again.
+	// From here on, SetRule rejects any new restore point that needs the objects to be deleted,
+	// because writeCoverage has recorded which parts of the log are kept. A rule may have been
+	// added between PlanPrune and that write, however, so check that the rules are unchanged.
 	rules, err := s.archive.listRules(ctx, s.store)
 	if err != nil {
 		return 0, err
@@ -210,15 +210,16 @@ func (p *PrunePlan) reassertCoverage(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	// Clear coverageNotes so that writeCoverage deletes no existing notes, which may belong to a
-	// concurrent prune.
+	// writeCoverage deletes the objects named in s.coverageNoteNames. Clear that list, because the
+	// existing notes may belong to a concurrent prune.
 	s.coverage, s.coverageNotes = current, nil
 	return s.writeCoverage(ctx, current.Intersect(p.required.logSpans))
 }
 
-// writeCoverage records that the log is complete for the given time ranges. It writes one coverage
-// note (see archive.CoveragePrefix) and deletes the known earlier ones. If coverage spans all time,
-// no note is needed and none is written.
+// writeCoverage records in the archive that the log is complete for the given time ranges. It
+// writes the ranges to a new object, a coverage note, and deletes the earlier notes in
+// s.coverageNoteNames. If coverage spans all time, it writes no note, because an archive without one
+// counts as complete.
 func (s *inventory) writeCoverage(ctx context.Context, coverage archive.Spans) error {
 	if slices.Equal(coverage, s.coverage) && len(s.coverageNotes) < 2 {
 		return nil
@@ -265,8 +266,8 @@ func (s *inventory) deleteIfReadable(ctx context.Context, objects []Object) (num
 	return len(objects) - len(readable), err
 }
 
-// checkHeader returns an error if the header of a log object or full backup does not decode. Its
-// signature fits readHeaders.
+// checkHeader returns an error if the header of a log object or full backup does not decode. The
+// empty result lets it serve as the callback of readHeaders.
 func checkHeader(o *archive.Object) (struct{}, error) {
 	n, _ := archive.ParseName(o.Name)
 	var err error

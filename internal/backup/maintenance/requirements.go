@@ -12,7 +12,7 @@ import (
 // requiredObjects lists the full backups and the periods of the log that pruning must keep, so that
 // every retained time stays restorable.
 type requiredObjects struct {
-	fullBackups []bool // indexed like inventory.fullBackups
+	fullBackups []bool // element i is true if inventory.fullBackups[i] must be kept
 	logSpans    archive.Spans
 }
 
@@ -46,8 +46,9 @@ func (s *inventory) findRequirements(
 	return n
 }
 
-// newestFullBackups reports, for each full backup, whether it is the newest for at least one token
-// range (leaf; see archive.NumLeaves). Prune keeps these regardless of the buckets in the metadata.
+// newestFullBackups reports, for each full backup, whether it is the newest backup of at least one
+// token range. headers must be sorted newest first. Pruning always keeps these backups, whichever
+// buckets the cluster metadata lists.
 func newestFullBackups(headers []*archive.FullBackupHeader) []bool {
 	out := make([]bool, len(headers))
 	var covered [archive.NumLeaves]bool
@@ -66,9 +67,10 @@ func newestFullBackups(headers []*archive.FullBackupHeader) []bool {
 }
 
 // neededLogs reports, for each log object, whether it must be kept to cover the given time ranges.
-// An object is needed if it overlaps a range. So are each node's objects just before and after a
-// range: their numbers prove that no object is missing in between, and their names identify the
-// node's server processes.
+// An object is needed if it overlaps a range. For each node, the last object before a range and the
+// first one after it are also needed. A restore uses their sequence numbers to verify that no
+// object is missing in between, and their names to learn which processes (runs of the node)
+// existed.
 func neededLogs(logs []Object, times archive.Spans) []bool {
 	out := make([]bool, len(logs))
 	for first := 0; first < len(logs); {
@@ -87,9 +89,9 @@ func neededLogs(logs []Object, times archive.Spans) []bool {
 // markNeededLogs does the work of neededLogs for one node and one span. It sets out[i] if logs[i]
 // is needed.
 //
-// If the node joined after the span, its first object is still needed. A peer's retained log header
-// may list the node, and without that first object a restore could not tell that the node had no
-// earlier log.
+// If the node joined after the span, its first log object is still needed. A retained log object of
+// another node may list this node as a member, so a restore looks for this node's log. The first
+// object shows that the log started later and is not missing.
 func markNeededLogs(logs []Object, span archive.Span, out []bool) {
 	before, _ := slices.BinarySearchFunc(logs, span.From, func(o Object, h causal.HLC) int {
 		return cmp.Or(cmp.Compare(o.End, h), -1)

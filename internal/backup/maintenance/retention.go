@@ -45,7 +45,7 @@ func (a *Archive) listRules(ctx context.Context, s *store.Store) (out []NamedRul
 			return nil, err
 		}
 		if archive.ValidateRuleName(strings.TrimPrefix(entry.Name, archive.RetentionPrefix)) != nil {
-			continue // such as an editor's backup file
+			continue // not a rule, but a stray file such as an editor's backup
 		}
 		o, err := history.Open(ctx, s, a.opts.Key, entry.Name)
 		if errors.Is(err, store.ErrNotFound) {
@@ -63,9 +63,9 @@ func (a *Archive) listRules(ctx context.Context, s *store.Store) (out []NamedRul
 	return out, nil
 }
 
-// maxArchiveLag applies to a new restore point whose time has not been archived yet. The point is
-// accepted if it is less than this far in the past, on the assumption that the archive will catch
-// up.
+// maxArchiveLag is how far the archive is assumed to trail the current time, at most. SetRule
+// accepts a restore point that has not been archived yet if the point is more recent than this,
+// because the archive should catch up.
 const maxArchiveLag = time.Hour
 
 // SetRule creates a retention rule, or changes the count of a daily or monthly rule. If the rule
@@ -88,7 +88,9 @@ func (a *Archive) SetRule(ctx context.Context, cluster string, k NamedRule) erro
 	switch {
 	case i < 0:
 		err = a.writeNote(ctx, s, name, k.Append(nil))
-	case existing[i].RetentionRule != k.RetentionRule: // deleting the old rule first would let a prune run without one
+	case existing[i].RetentionRule != k.RetentionRule:
+		// Replace the rule atomically. If it were deleted and then rewritten, a prune in between
+		// could delete the objects that it retains.
 		err = a.replaceNote(ctx, s, name, k.Append(nil))
 	}
 	if err != nil || k.Kind != archive.RetainPoint {

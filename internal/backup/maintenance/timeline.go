@@ -13,7 +13,8 @@ import (
 // A restore reads two cluster metadata objects: the first one written at or after the target time,
 // and its predecessor. If none was written since the target time, it reads the last two.
 
-// metadataSpan returns the target times for which a restore reads metadata[i].
+// restoreTimesUsingMetadata returns the range of restore target times that need the cluster
+// metadata object metadata[i]. metadata must be sorted by time.
 func metadataSpan(metadata []Object, i int) archive.Span {
 	span := archive.Span{End: causal.MaxHLC}
 	if i > 0 {
@@ -32,7 +33,7 @@ type bucketLifetime struct {
 	times archive.Span
 }
 
-// archivingPeriod is the archiving configuration that applies to a range of target times.
+// archivingPeriod records whether backups were enabled during a range of restore target times.
 type archivingPeriod struct {
 	times    archive.Span
 	enabled  bool
@@ -43,10 +44,10 @@ type archivingPeriod struct {
 // metadata.
 type timeline struct {
 	clusterName     string
-	buckets         map[bucketKey]Bucket // the latest entry of each
+	buckets         map[bucketKey]Bucket // each bucket's most recent metadata entry
 	lifetimes       []bucketLifetime
 	periods         []archivingPeriod
-	accessCopyNames []string      // names of access copies
+	accessCopyNames []string      // object names of the snapshots of users and permissions
 	damagedTimes    archive.Spans // target times whose metadata is damaged
 	// restoreEnds has an entry for each bucket that was filled by a restore. The value is the time
 	// of the first metadata object that shows the restore as finished.
@@ -104,9 +105,9 @@ func (s *inventory) buildTimeline(ctx context.Context, wanted archive.Spans) (*t
 	return out, nil
 }
 
-// droppedByTime returns an upper bound on when b was dropped. later is the entry with the same
-// bucket name in a later version of the metadata. The result is causal.MaxHLC if that entry does
-// not show a drop.
+// latestPossibleDropTime returns an upper bound on when b was dropped. later is the entry with the
+// same bucket name in a later version of the metadata. The result is causal.MaxHLC if that entry
+// does not show a drop.
 func droppedByTime(b, later Bucket) causal.HLC {
 	switch {
 	case later.ID == b.ID:
@@ -132,7 +133,10 @@ func (t *timeline) add(metadata []Object, i int, d, prev, following *Metadata) {
 		t.buckets[bucketKey{b.ID, b.Created}] = b
 		lifetime := archive.Span{From: max(times.From, b.Created.Boundary()),
 			End: min(times.End, boundaryOrMax(b.Dropped))}
-		if later, ok := next[b.Name]; ok { // restores to later times also read the next metadata
+		// A restore to a time after metadata[i] also reads the next metadata object. If that object
+		// shows that the bucket was dropped, end the lifetime at the drop, but not before the time
+		// of metadata[i].
+		if later, ok := next[b.Name]; ok {
 			lifetime.End = min(lifetime.End, max(metadata[i].End, boundaryOrMax(droppedByTime(b, later))))
 		}
 		bucket := history.Bucket{ID: b.ID, Created: b.Created}
@@ -159,7 +163,8 @@ func (t *timeline) add(metadata []Object, i int, d, prev, following *Metadata) {
 	t.periods = append(t.periods, archivingPeriod{times, d.Archiving, d.LogStart})
 }
 
-// boundaryOrMax returns the last boundary before h, but leaves causal.MaxHLC ("never") unchanged.
+// boundaryOrMax rounds h down to the last HLC timestamp of the previous second. It leaves
+// causal.MaxHLC, which means "never", unchanged.
 func boundaryOrMax(h causal.HLC) causal.HLC {
 	if h == causal.MaxHLC {
 		return h

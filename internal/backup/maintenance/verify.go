@@ -155,7 +155,9 @@ func (v *verifier) assess(headers []*archive.FullBackupHeader, tl *timeline) {
 func (v *verifier) readLogs(ctx context.Context, check func(*archive.Object) error) error {
 	read := func(o *archive.Object) (archive.LogHeader, error) {
 		header, err := o.LogHeader()
-		// All headers stay in memory, so only the segments that ObserveHeader needs are kept.
+		// All headers stay in memory, so drop the segment entries that the search for gaps in the
+		// log (History.ObserveHeader) does not need. It needs only overflow segments, which mark
+		// periods in which a node's upload queue was full.
 		header.Segments = slices.Clone(slices.DeleteFunc(header.Segments, func(s archive.Segment) bool {
 			return !s.IsOverflow()
 		}))
@@ -168,7 +170,9 @@ func (v *verifier) readLogs(ctx context.Context, check func(*archive.Object) err
 	if err != nil {
 		return err
 	}
-	damagedPacks := make(map[uint64][]Object) // damaged packs by process
+	// damagedPacks holds the unreadable packs (merged log objects), keyed by the ID of the process
+	// that wrote them.
+	damagedPacks := make(map[uint64][]Object)
 	for i, o := range v.logs {
 		if logHeaders[i] == nil && o.NumEarlierMerged > 0 {
 			damagedPacks[o.Process] = append(damagedPacks[o.Process], o)

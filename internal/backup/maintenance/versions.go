@@ -14,9 +14,10 @@ import (
 	"github.com/starling-db/starling/internal/backup/store"
 )
 
-// withOlderVersions returns a view of the archive in which a cluster's overwritten and wrongly
-// deleted objects have their older, intact versions. It also returns a Problem for each such
-// object, because an older version may be deleted once its object lock expires.
+// withOlderVersions returns a view of the archive that uses S3 versioning to undo damage. If one of
+// the cluster's objects was overwritten with corrupt data, or deleted while still needed, the view
+// reads an older, intact version. It also returns a Problem for each such object, because an older
+// version may be deleted once its object lock expires.
 func (a *Archive) withOlderVersions(ctx context.Context, cluster string) (*Archive, []Problem, error) {
 	if a.opts.Store.Versions == nil {
 		return a, nil, nil
@@ -38,7 +39,9 @@ func (a *Archive) withOlderVersions(ctx context.Context, cluster string) (*Archi
 	var pinned []store.Version
 	for _, name := range deleted {
 		problems = append(problems, olderVersionProblem(name, "is hidden by a delete marker"))
-		pinned = shadowed.Hidden // names alone do not identify every object that is still needed
+		// Make all deleted objects visible, not only this one. findWronglyDeleted looks only at
+		// object names, so it can miss other objects that are still needed.
+		pinned = shadowed.Hidden
 	}
 	for _, name := range slices.Sorted(maps.Keys(intact)) {
 		problems = append(problems, olderVersionProblem(name, "was overwritten with corrupt data"))
@@ -91,9 +94,11 @@ func (a *Archive) findOverwritten(
 }
 
 // findWronglyDeleted returns the names of the deleted objects that pruning would have kept. hidden
-// lists the deleted objects of a versioned store. Prune records the retained time ranges before it
-// deletes anything, so the caller must obtain the list of hidden versions before this function
-// reads those ranges.
+// lists the objects that an S3 delete marker hides.
+//
+// The caller must list hidden before this function reads the archive's retained time ranges. A
+// prune narrows those ranges before it deletes anything, so in this order its deletions are never
+// reported as wrong.
 func (a *Archive) findWronglyDeleted(
 	ctx context.Context, s *store.Store, hidden []store.Version,
 ) (names []string, err error) {

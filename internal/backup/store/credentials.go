@@ -89,8 +89,9 @@ type credentialCache struct {
 	lastServed atomic.Pointer[cachedCredentials] // the value last returned to minio-go
 }
 
-// cachedCredentials is an immutable set of credentials, with the sourceVersion at which it was
-// loaded and the time at which to renew it.
+// cachedCredentials is an immutable set of credentials with the time at which to renew them. If
+// they came from a file, sourceVersion holds the file's modification time and size, to detect
+// changes.
 type cachedCredentials struct {
 	credentials.Value
 	sourceVersion string

@@ -55,8 +55,9 @@ func (s *fileSource) load(ctx context.Context) (credentials.Value, error) {
 	return runCredentialProcess(ctx, keys["credential_process"])
 }
 
-// fileVersion returns a value that changes when a file is rewritten. A pipe can be read only once,
-// so its version is constant.
+// fileVersion returns a file's modification time and size as a string, so that callers can detect a
+// rewrite. It returns "" for a missing or non-regular file. A pipe can be read only once, so it
+// must never appear to have changed.
 func fileVersion(file string) string {
 	info, err := os.Stat(file)
 	if err != nil || !info.Mode().IsRegular() {
@@ -69,7 +70,7 @@ func fileVersion(file string) string {
 // profile specifies no credentials.
 func parseProfile(text []byte, profile string) (map[string]string, error) {
 	file, err := ini.Load(text)
-	if err != nil { // the error quotes the line, which may be a secret
+	if err != nil { // do not return err: it quotes the invalid line, which may hold a secret
 		return nil, errors.New("invalid syntax: expected [PROFILE] followed by KEY = VALUE lines")
 	}
 	section, err := file.GetSection(profile)
@@ -101,7 +102,9 @@ func runCredentialProcess(ctx context.Context, command string) (credentials.Valu
 		args[i] = strings.ReplaceAll(args[i], `"`, "")
 	}
 	cmd := exec.CommandContext(ctx, args[0], args[1:]...)
-	cmd.WaitDelay = time.Second // a child of the command may keep its output open
+	// Limit the wait for output after the command exits. A child process may have inherited the
+	// output pipe and still hold it open.
+	cmd.WaitDelay = time.Second
 	out, err := cmd.Output()
 	if err != nil && !errors.Is(err, exec.ErrWaitDelay) {
 		return credentials.Value{}, fmt.Errorf("credential_process %s failed: %w", args[0], err)

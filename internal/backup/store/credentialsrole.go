@@ -25,7 +25,8 @@ import (
 // response.
 const maxCredentialsResponseBytes = 1 << 20
 
-// roleEnvironment holds the inputs of a role-based source.
+// roleEnvironment holds the settings for the credential sources that obtain temporary credentials
+// for an IAM role: web identity, container and instance.
 type roleEnvironment struct {
 	Options
 	endpoint  *url.URL // endpoint of the S3 store
@@ -81,7 +82,8 @@ func (e roleEnvironment) stsEndpoint() (*url.URL, error) {
 	return nil, errors.New(variable + " must be set for a store other than Amazon S3")
 }
 
-// webIdentitySource exchanges a token file for the credentials of a role.
+// webIdentitySource sends the identity token in tokenFile to the AWS Security Token Service (STS),
+// and receives temporary credentials for an IAM role.
 type webIdentitySource struct {
 	env             roleEnvironment
 	client          *http.Client
@@ -195,7 +197,8 @@ func (e roleEnvironment) instanceEndpoint() (*url.URL, error) {
 	return serviceURL(variable, cmp.Or(e.getenv(variable), address))
 }
 
-// instanceSource uses IMDSv2 and does not fall back to IMDSv1.
+// instanceSource gets credentials from the EC2 instance metadata service (IMDS). It uses IMDSv2 and
+// does not fall back to IMDSv1.
 type instanceSource struct {
 	client   *http.Client
 	endpoint *url.URL
@@ -230,14 +233,15 @@ func (s *instanceSource) load(ctx context.Context) (credentials.Value, error) {
 	return decodeCredentials(body)
 }
 
-// readToken reads a token file. The platform rotates the file, so it is read for every request.
+// readToken reads an authentication token from a file. The container platform replaces the token
+// periodically, so the file is read for every request.
 func readToken(file string) (string, error) {
 	token, err := os.ReadFile(file)
 	return strings.TrimSpace(string(token)), err
 }
 
-// stsErrorCode finds the code of an STS error. The message is not reported, because it can quote
-// the token.
+// stsErrorCode extracts the error code from an XML error response of the AWS Security Token
+// Service. Only the code is reported, because the message can quote the secret identity token.
 var stsErrorCode = regexp.MustCompile(`<Code>([A-Za-z]{1,64})</Code>`)
 
 // fetch sends a request with at most one header to a credential service, and returns the response.
@@ -253,9 +257,10 @@ func fetch(
 	}
 	resp, err := client.Do(req)
 	if err != nil {
-		return nil, classifiedError{errors.Unwrap(err), classify(err)} // without the URL, whose path may be a secret
+		// Unwrap the *url.Error, because its text includes the URL, whose path may be a secret.
+		return nil, classifiedError{errors.Unwrap(err), classify(err)}
 	}
-	defer func() { _ = resp.Body.Close() }() // nothing was written
+	defer func() { _ = resp.Body.Close() }() // a close error cannot affect the data already read
 	response, err := io.ReadAll(io.LimitReader(resp.Body, maxCredentialsResponseBytes))
 	if err != nil {
 		return nil, classifiedError{err, transient}

@@ -72,10 +72,10 @@ func (d *dirBackend) wrapError(err error) error {
 	return fmt.Errorf("archive %s: %w", d.root, err)
 }
 
-// beginSession starts an fsSession for one operation. The session's first step opens the root
-// directory, checks for the archive's marker file, and then runs the callback. All paths are
-// resolved relative to the open root, so the operation stays on the file system that was checked.
-// On success, the caller must close the session.
+// beginSession starts an fsSession, which runs the system calls of one operation with timeouts.
+// Under one timeout, it opens the root directory, checks for the file that identifies an archive,
+// and calls first. All paths are resolved relative to the open root, so the operation stays on the
+// file system that was checked. On success, the caller must close the session.
 func (d *dirBackend) beginSession(ctx context.Context, first func(*fsSession, *os.Root) error) (*fsSession, error) {
 	if n := stuckSteps.add(d.root, 0); n >= maxStuckSteps {
 		return nil, fmt.Errorf("%w: the file system has not responded to %d earlier requests", ErrUnavailable, n)
@@ -140,8 +140,9 @@ func (d *dirBackend) Read(ctx context.Context, name string, from, size int64) (i
 	return r, nil
 }
 
-// fileReader reads a range of a file through its own buffer, because a read that has timed out (see
-// fsSession) may still write to the buffer later.
+// fileReader reads a range of a file. It reads into its own buffer rather than the caller's,
+// because a system call that has timed out keeps running (see fsSession) and may fill the buffer
+// later.
 type fileReader struct {
 	d                 *dirBackend
 	session           *fsSession

@@ -11,8 +11,7 @@ import (
 	"strings"
 )
 
-// statBatchSize is the number of directory entries that are passed to Lstat under one timeout (one
-// session step).
+// statBatchSize is the number of Lstat calls that share one timeout while a directory is listed.
 const statBatchSize = 256
 
 func (d *dirBackend) List(ctx context.Context, prefix, after string) iter.Seq2[Entry, error] {
@@ -32,8 +31,9 @@ func (d *dirBackend) List(ctx context.Context, prefix, after string) iter.Seq2[E
 
 // dirWalker is one walk over a directory tree. It visits only regular files and directories.
 type dirWalker struct {
-	session       *fsSession
-	root          *os.Root
+	session *fsSession
+	root    *os.Root
+	// The walk yields only names that start with prefix and that sort later than after.
 	prefix, after string
 }
 
@@ -60,8 +60,9 @@ func (l *dirWalker) walk(dir string, yield func(Entry, error) bool) (more bool, 
 	return true, nil
 }
 
-// mayIgnore reports whether an unreadable directory is unrelated to the archive. Within a cluster's
-// folder, skipping a directory would hide objects.
+// mayIgnore reports whether a listing may skip dir if it lacks permission to read dir. That is safe
+// only for directories unrelated to the archive. Within a cluster's folder, skipping a directory
+// would hide objects.
 func (l *dirWalker) mayIgnore(dir string) bool {
 	top, _, _ := strings.Cut(dir, "/")
 	return dir != "" && !IsClusterFolder(top) && !strings.HasPrefix(l.prefix, top+"/")
@@ -76,7 +77,8 @@ func (l *dirWalker) wantsDirectory(dir string) bool {
 		(dir > l.after || strings.HasPrefix(l.after, dir))
 }
 
-// readDirectory returns the wanted entries of dir in order. Names of directories end in a slash.
+// readDirectory returns the entries of dir that match the listing's prefix and start position,
+// sorted by name. Names of directories end in a slash.
 func (l *dirWalker) readDirectory(dir string) ([]Entry, error) {
 	var opened *os.Root
 	var names []string

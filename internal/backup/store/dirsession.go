@@ -10,19 +10,21 @@ import (
 )
 
 const (
-	// stepTimeout is how long one step (a short group of system calls) of a directory operation may
+	// fsCallTimeout is how long one step (a short group of system calls) of a directory operation may
 	// block.
 	stepTimeout = 30 * time.Second
-	// cancelGracePeriod is how long a canceled operation waits for its current step, so that it can
-	// clean up after itself on a healthy file system.
+	// cancelGracePeriod is how long a canceled operation waits for its running system calls. On a
+	// healthy file system they finish in that time, so the operation can clean up before it
+	// returns.
 	cancelGracePeriod = 250 * time.Millisecond
-	// maxStuckSteps limits the steps (see fsSession) that have timed out but are still blocked in a
+	// maxHungFSCalls limits the steps (see fsSession) that have timed out but are still blocked in a
 	// system call. Once an archive directory has this many, new operations on it fail immediately.
 	maxStuckSteps = 32
 )
 
-// stuckSteps counts the abandoned steps that are still blocked, by root directory. Each one
-// occupies a thread. The count is per process, because callers reopen a store that has failed.
+// hungFSCalls counts, for each archive directory, the goroutines that timed out and are still
+// blocked in a file system call. Each one occupies a thread. The count is global because callers
+// reopen a store that has failed, which would reset a per-store count.
 var stuckSteps = counterMap{n: make(map[string]int)}
 
 type counterMap struct {
@@ -51,9 +53,10 @@ type fsSession struct {
 	ctx     context.Context
 	root    string
 	timeout time.Duration
-	// cleanups run in reverse order when the session ends. Only steps append to them.
+	// cleanups run in reverse order when the session ends. They are registered with onClose.
 	cleanups []func()
-	// endErr is set once the session is closed or abandoned, and is returned by later steps.
+	// endErr is set once the session is closed or has stopped waiting for a blocked system call.
+	// Later calls to do return it.
 	endErr error
 }
 
@@ -70,6 +73,9 @@ func (s *fsSession) doWithin(timeout time.Duration, step func() error) error {
 	return s.runStep(timeout, step)
 }
 
+// runStep runs step, a function that makes file system calls, in a new goroutine. If step outlasts
+// the timeout, or the cancellation of s.ctx by cancelGracePeriod, runStep ends the session and
+// returns ErrUnavailable. The goroutine then runs the cleanups when step returns.
 func (s *fsSession) runStep(timeout time.Duration, step func() error) error {
 	result, abandoned := make(chan error), make(chan struct{})
 	go func() {
@@ -102,7 +108,8 @@ func (s *fsSession) runStep(timeout time.Duration, step func() error) error {
 	}
 }
 
-// onClose registers a cleanup. It must be called from a step.
+// onClose registers f to run when the session ends. It may be called only from within a function
+// that was passed to do or doWithin.
 func (s *fsSession) onClose(f func()) { s.cleanups = append(s.cleanups, f) }
 
 func (s *fsSession) cleanUp() {
@@ -115,7 +122,7 @@ func (s *fsSession) cleanUp() {
 // close releases the session's resources, even if its context is done.
 func (s *fsSession) close() {
 	if s.endErr == nil {
-		// The operation's outcome does not depend on its cleanup.
+		// Ignore a timeout here: a failed cleanup does not change the operation's result.
 		_ = s.runStep(s.timeout, func() error { s.cleanUp(); return nil })
 		s.endErr = fs.ErrClosed
 	}

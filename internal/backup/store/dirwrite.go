@@ -71,8 +71,8 @@ func (d *dirBackend) write(ctx context.Context, name string, object io.Reader, s
 	})
 }
 
-// fileWriter writes through its own buffer, because a write that has timed out (see fsSession) may
-// still read the buffer later.
+// fileWriter writes to a file. It first copies the caller's data to its own buffer, because a
+// system call that has timed out keeps running (see fsSession) and may read the buffer later.
 type fileWriter struct {
 	session *fsSession
 	file    *os.File
@@ -91,7 +91,7 @@ func (w *fileWriter) Write(p []byte) (n int, err error) {
 	return n, nil
 }
 
-// publishNew gives a temporary file its name, unless that name is taken. Unlike a rename, a hard
+// publishIfAbsent gives a temporary file its name, unless that name is taken. Unlike a rename, a hard
 // link never replaces a file. On file systems without hard links, such as FAT and some SMB shares,
 // the check and the rename are separate steps.
 func publishNew(root *os.Root, temp, name string) error {
@@ -172,7 +172,8 @@ func makeDirectory(root *os.Root, dir string, rootInfo fs.FileInfo) error {
 func inheritPermissions(f *os.File, rootInfo fs.FileInfo, mode fs.FileMode) {
 	inheritOwner(f, rootInfo)
 	if f.Chmod(mode) != nil {
-		_ = f.Chmod(mode &^ fs.ModeSetgid) // systemd's RestrictSUIDSGID forbids that bit
+		// Retry without the setgid bit, which systemd's RestrictSUIDSGID option forbids.
+		_ = f.Chmod(mode &^ fs.ModeSetgid)
 	}
 }
 

@@ -18,7 +18,8 @@ import (
 	"github.com/minio/minio-go/v7/pkg/s3utils"
 )
 
-// s3Backend stores objects in an S3 bucket. All requests go through retry or a retrier.
+// s3Backend stores objects in an S3 bucket. Every request must be sent through a retrier (see
+// s3Backend.retry), which also loads the credentials.
 type s3Backend struct {
 	location       string
 	client         *minio.Client
@@ -27,9 +28,9 @@ type s3Backend struct {
 	credentials    *credentialCache
 	transport      *stallDetectingTransport
 	policy         retryPolicy
-	// failFastTimeout, if not zero, is the stall timeout in nanoseconds for WithFailFast
-	// operations. It replaces policy.shortStallTimeout after such an operation has stalled, so that
-	// the caller's next attempt waits longer.
+	// failFastTimeout is how long, in nanoseconds, a request under a WithFailFast context may make
+	// no progress. Zero means policy.shortStallTimeout. It is raised when such a request times out,
+	// so that the caller's next attempt waits longer.
 	failFastTimeout atomic.Int64
 	// lacksConditionalPut is set if the server does not implement If-None-Match.
 	lacksConditionalPut atomic.Bool
@@ -101,8 +102,8 @@ func (b *s3Backend) connect(endpoint *url.URL, region string, o Options) error {
 	b.client, err = minio.New(endpoint.Host, &minio.Options{
 		Creds: credentials.New(b.credentials), Secure: endpoint.Scheme == "https", Region: region,
 		Transport:       responseCheckingTransport{b.transport},
-		TrailingHeaders: true, // checksums, which Amazon requires for locked objects
-		MaxRetries:      1,    // see s3Backend.retry
+		TrailingHeaders: true, // enables checksums, which Amazon requires for locked objects
+		MaxRetries:      1,    // one attempt, because s3Backend.retry does the retrying
 	})
 	return err
 }

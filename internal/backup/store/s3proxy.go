@@ -38,7 +38,9 @@ func (t responseCheckingTransport) RoundTrip(req *http.Request) (*http.Response,
 	query := req.URL.Query()
 	var want *regexp.Regexp
 	switch {
-	case resp.StatusCode == http.StatusNotFound && req.Method != http.MethodHead: // see s3Backend.stat
+	case resp.StatusCode == http.StatusNotFound && req.Method != http.MethodHead:
+		// A 404 from S3 has an XML error body. A response to HEAD has no body to check, so
+		// s3Backend.stat confirms that case with a GET.
 		want = errorTag
 	case resp.StatusCode == http.StatusOK && (query.Has("list-type") || query.Has("versions")):
 		want = listingTag
@@ -61,7 +63,7 @@ func (t responseCheckingTransport) RoundTrip(req *http.Request) (*http.Response,
 }
 
 // ignoredRange reports whether a response holds the whole object although the request asked for a
-// part that starts later.
+// byte range that starts at a nonzero offset.
 func ignoredRange(req *http.Request, resp *http.Response) bool {
 	wanted := req.Header.Get("Range")
 	return wanted != "" && !strings.HasPrefix(wanted, "bytes=0-") &&

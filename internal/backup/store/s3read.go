@@ -35,13 +35,13 @@ type resumingReader struct {
 	name, version string
 	etag          string
 	offset, end   int64
-	endKnown      bool          // the store has confirmed that the object extends to end
-	body          io.ReadCloser // nil between requests
-	receivedData  bool          // body has returned data
+	endKnown      bool          // a response has confirmed that the object has at least r.end bytes
+	body          io.ReadCloser // body of the current response, or nil between requests
+	receivedData  bool          // the current response has delivered at least one byte
 	err           error         // sticky error, returned by all later reads
 }
 
-// openRemainingRange opens the rest of the range.
+// openRemainingRange sends a GET for the unread bytes [r.offset, r.end) and sets r.body.
 func (r *resumingReader) openRemainingRange(ctx context.Context) error {
 	o := minio.GetObjectOptions{VersionID: r.version}
 	err := o.SetRange(r.offset, r.end-1)
@@ -116,7 +116,7 @@ func (r *resumingReader) receive(p []byte) int {
 	if err == nil || r.offset == r.end {
 		return n
 	}
-	_ = r.body.Close() // it has already failed
+	_ = r.body.Close() // the read has already failed, so a close error adds nothing
 	r.body = nil
 	if r.receivedData && !errors.Is(err, errStalled) {
 		r.retrier.resetBackoff()

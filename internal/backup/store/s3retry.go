@@ -53,8 +53,8 @@ type failureKind int
 
 const (
 	permanent      failureKind = iota // not retried
-	maybeTransient                    // retried for the short budget
-	transient                         // retried for the full budget
+	maybeTransient                    // retried for retryPolicy.shortRetryBudget
+	transient                         // retried for retryPolicy.retryBudget
 )
 
 // classifiedError attaches an explicit failureKind to an error, so that classify does not have to
@@ -166,9 +166,11 @@ func (r *retrier) run(request func(context.Context) error) error {
 func (r *retrier) resetBackoff() { r.failures, r.credentialsReloaded = 0, false }
 
 // wait records a failure and sleeps until the next attempt. If the operation should not be retried,
-// wait returns its final error. That error wraps cause only for a permanent failure. A transient
-// cause such as a broken connection can match io.EOF or io.ErrUnexpectedEOF, which callers would
-// mistake for a truncated object.
+// wait returns its final error.
+//
+// For a transient failure, that error includes the text of cause but does not wrap it. The error of
+// a broken connection can match io.EOF or io.ErrUnexpectedEOF, which callers would mistake for a
+// truncated object.
 func (r *retrier) wait(cause error) error {
 	if err := r.ctx.Err(); err != nil {
 		return err

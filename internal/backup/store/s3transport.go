@@ -102,11 +102,13 @@ func (t *stallDetectingTransport) RoundTrip(req *http.Request) (*http.Response, 
 
 // watchdog cancels one request when its timer fires.
 type watchdog struct {
-	ctx         context.Context
-	cancel      context.CancelCauseFunc
-	timeout     time.Duration
-	timer       *time.Timer
-	requestDone atomic.Bool // the request body no longer controls the timer
+	ctx     context.Context
+	cancel  context.CancelCauseFunc
+	timeout time.Duration
+	timer   *time.Timer
+	// requestDone is set once the response headers have arrived or the request has failed. From
+	// then on, reads of the request body must not stop or reset the timer.
+	requestDone atomic.Bool
 }
 
 // translateError replaces the error of a request that the watchdog has canceled.
@@ -117,13 +119,15 @@ func (w *watchdog) translateError(err error) error {
 	return err
 }
 
+// watchedRequestBody restarts the watchdog's timer whenever an upload makes progress.
 type watchedRequestBody struct {
 	io.ReadCloser
 	w     *watchdog
 	bytes int64
 }
 
-// Read implements io.Reader. A call shows that the connection has accepted the previous bytes.
+// Read implements io.Reader. net/http calls it only after the connection has accepted the previous
+// bytes, so each call counts as progress and restarts the timer.
 func (r *watchedRequestBody) Read(p []byte) (int, error) {
 	if !r.w.requestDone.Load() {
 		r.w.timer.Stop()
@@ -135,6 +139,7 @@ func (r *watchedRequestBody) Read(p []byte) (int, error) {
 	return n, err
 }
 
+// watchedResponseBody runs the watchdog's timer while a Read waits for the server.
 type watchedResponseBody struct {
 	io.ReadCloser
 	w *watchdog

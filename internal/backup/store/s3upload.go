@@ -74,8 +74,10 @@ func readExactly(object io.Reader, size int64) ([]byte, error) {
 type uploadBody struct {
 	source          io.Reader
 	size, bytesRead int64
-	err             error         // read error from source
-	lock            chan struct{} // holds a token while the body is readable and idle
+	err             error // read error from source
+	// lock is a mutex: Read receives from it to lock, and sends to unlock. detach closes it, which
+	// makes later reads fail.
+	lock chan struct{}
 }
 
 func newUploadBody(source io.Reader, size int64) *uploadBody {

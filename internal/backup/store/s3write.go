@@ -59,14 +59,16 @@ func (b *s3Backend) Create(ctx context.Context, name string, object io.Reader, s
 		case disconnected && statErr != nil:
 			return err
 		case status == http.StatusNotFound, status == http.StatusMethodNotAllowed:
-			deleted = true // unlike Amazon S3, some servers count a delete marker as an object
+			// The PUT reported that the object exists, but the lookup found none. Unlike Amazon S3,
+			// some servers count a delete marker as an object. Retry with an unconditional PUT.
+			deleted = true
 			return classifiedError{err, maybeTransient}
 		case statErr != nil:
 			return classifiedError{statErr, permanent}
 		case existing.Metadata.Get(uploadIDHeader) != id:
 			return classifiedError{fmt.Errorf("%s: %w", name, ErrExists), permanent}
 		}
-		return nil // the response to an earlier attempt was lost
+		return nil // an earlier attempt of this upload created the object, but its response was lost
 	}))
 }
 
@@ -104,7 +106,9 @@ func (b *s3Backend) putIfAbsent(
 		b.lacksConditionalPut.Store(true)
 		return classifiedError{err, maybeTransient}
 	case !conditional && (notImplemented(err) || minio.ToErrorResponse(err).StatusCode == http.StatusForbidden):
-		b.lacksConditionalPut.Store(false) // the header was not the cause, or a bucket policy requires it
+		// The upload also failed without If-None-Match. Either that header did not cause the first
+		// failure, or a bucket policy requires it. Send it again from now on.
+		b.lacksConditionalPut.Store(false)
 	}
 	return err
 }

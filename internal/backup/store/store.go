@@ -126,7 +126,7 @@ func Open(address string, o Options) (*Store, error) {
 		return openDirectory(rest, o)
 	case scheme == "s3":
 		u, err := url.Parse(address)
-		if err != nil { // the error quotes the URL
+		if err != nil { // do not return err: it quotes the URL, which may contain credentials
 			return nil, fmt.Errorf("invalid archive location %q: must be a valid URL without credentials",
 				redact(address))
 		}
