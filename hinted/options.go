@@ -24,8 +24,12 @@ import (
 // Store is the subset of *storage.HintStore that replay uses.
 type Store interface {
 	Stats() []storage.HintStats
+	// List returns up to limit of a target's hints, oldest first. If after is not nil, the list
+	// starts after that hint.
 	List(target storage.NodeID, after *storage.Hint, limit int) ([]storage.Hint, error)
+	// ItemState returns the current state of a hint's item, and whether the hint is still pending.
 	ItemState(ctx context.Context, h storage.Hint) (causal.State, bool, error)
+	// Ack deletes delivered hints, except those whose item has changed since it was sent.
 	Ack(ctx context.Context, acks []storage.HintAck) (deleted []bool, errs []error)
 }
 
@@ -84,6 +88,6 @@ const (
 	// pollInterval is how often the store is checked for hints to replay.
 	pollInterval = time.Second
 	// The backoff for a failing target doubles from backoffMin to backoffMax. Jitter shortens it by
-	// up to half, and Wake cancels it.
+	// up to half, and [Replayer.Wake] cancels it.
 	backoffMin, backoffMax = 100 * time.Millisecond, 10 * time.Second
 )

@@ -9,11 +9,12 @@ import (
 	"github.com/starling-db/starling/storage"
 )
 
-// maxBatchFailures is how many times in a row a batch may fail before the next pass skips it. The
-// target may reject some items every time, and they must not block the hints behind them.
+// maxBatchFailures is how many times in a row a batch of hints may fail before the next [pass]
+// skips that batch. The target node may reject some items every time, and those items must not
+// block the hints behind them.
 const maxBatchFailures = 3
 
-// errDown ends a pass whose target is no longer up.
+// errTargetDown stops the delivery of hints to a node that has gone down.
 var errDown = errors.New("the target node is down")
 
 // passResult summarizes one pass over a target's hints.
@@ -22,15 +23,19 @@ type passResult struct {
 	// those that were acknowledged but kept, because their item had changed. numFailed counts those
 	// that could not be delivered.
 	numDelivered, numAckedButChanged, numFailed int
-	numCorrupt                                  int64
-	complete                                    bool  // the pass ran from the oldest hint to the end
-	err                                         error // nil if the pass reached the end without failures
+	// numCorrupt counts the hints that were skipped because they could not be read.
+	numCorrupt int64
+	complete   bool  // the pass ran from the oldest hint to the end
+	err        error // nil if the pass reached the end without failures
 }
 
-// progress is the state carried from one pass to the next for the same target.
+// progress is the state that one [pass] over a target's hints leaves for the next. It lets the next
+// pass skip a batch that keeps failing.
 type progress struct {
-	resumeAfter          *storage.Hint // nil to start at the oldest hint
-	failedBatchFirstHint storage.Hint  // first hint of the batch that failed numBatchFailures times in a row
+	// resumeAfter is the hint after which the next pass starts, or nil to start at the oldest hint.
+	resumeAfter *storage.Hint
+	// failedBatchFirstHint identifies the batch that has failed numBatchFailures times in a row.
+	failedBatchFirstHint storage.Hint
 	numBatchFailures     int
 }
 
@@ -38,9 +43,12 @@ type progress struct {
 // change in the meantime are left to the next pass.
 type pass struct {
 	*Replayer
-	target            ring.NodeID
-	ringGen           uint64 // Replayer.ringGen at the start of the pass
-	changedOwnersOnly bool   // the target is down, so only hints whose owners changed are sent
+	target ring.NodeID
+	// ringGen is the value of the ring change counter (Replayer.ringGen) at the start of the pass.
+	ringGen uint64
+	// changedOwnersOnly is set if the target is down. The pass then sends only the hints whose
+	// items have new owners, and the Sender delivers them to those owners.
+	changedOwnersOnly bool
 	progress
 	passResult
 }
@@ -152,8 +160,8 @@ func (p *pass) deleteObsolete(ctx context.Context, obsolete []storage.HintAck) e
 	return p.skipCorrupt(errors.Join(errs...))
 }
 
-// throttle waits until the rate limit admits the batch. It returns errDown if the target goes down
-// in the meantime.
+// throttle waits until the rate limit admits the batch. It returns errTargetDown if the target goes
+// down in the meantime.
 func (p *pass) throttle(ctx context.Context, batch []Handoff) error {
 	size := 0
 	for _, h := range batch {
@@ -215,8 +223,8 @@ func (p *pass) deleteDelivered(ctx context.Context, acked []Handoff) error {
 	return p.skipCorrupt(errors.Join(errs...))
 }
 
-// recordFailure records that a whole batch failed. After maxBatchFailures consecutive failures, the
-// next pass resumes after that batch.
+// recordFailure records that no hint could be delivered in the batch from head to last. After
+// maxBatchFailures consecutive failures of the same batch, the next pass resumes after it.
 func (p *progress) recordFailure(head storage.Hint, last *storage.Hint) {
 	if !sameHint(p.failedBatchFirstHint, head) {
 		p.failedBatchFirstHint, p.numBatchFailures = head, 0

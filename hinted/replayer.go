@@ -21,20 +21,22 @@ type Replayer struct {
 	// the set.
 	pendingWakes struct {
 		sync.Mutex
-		targets map[ring.NodeID]bool // bounded by the nodes of the cluster
+		targets map[ring.NodeID]bool // at most one entry per cluster node
 	}
 	wake chan struct{} // signals an addition to pendingWakes or a ring change; capacity 1
 
 	ringGen atomic.Uint64 // incremented on every ring change
 }
 
-// target is the scheduler's state for a node that has hints. Only Run's goroutine accesses it.
+// targetState is the scheduler's state for a node to which hints must be delivered. Only Run's
+// goroutine accesses it.
 type target struct {
 	passRunning     bool
 	numFailedPasses int       // consecutive passes without progress
 	retryAt         time.Time // earliest start of the next pass
 	numCorruptHints int64     // unreadable hints found by the last complete pass
-	progress        progress  // copied to the running pass and back
+	// progress is copied into each pass when it starts, and copied back when it ends.
+	progress progress
 	// scannedRingGen is the value of the ring change counter (Replayer.ringGen) when all of the
 	// target's hints were last checked for changed owners.
 	scannedRingGen uint64
@@ -65,8 +67,8 @@ func (r *Replayer) Wake(id ring.NodeID) {
 	workers.Notify(r.wake)
 }
 
-// Run replays hints, including those left by an earlier process, until ctx is done. It waits for
-// its goroutines before returning.
+// Run replays hints, including those stored before the node restarted, until ctx is done. It waits
+// for its goroutines before returning.
 func (r *Replayer) Run(ctx context.Context) {
 	targets := make(map[ring.NodeID]*target)
 	results := make(chan *pass)
@@ -88,10 +90,10 @@ func (r *Replayer) Run(ctx context.Context) {
 	}
 }
 
-// startDuePasses starts a pass for each target that has hints and is not backing off, up to
-// maxConcurrentTargets. A target that is down gets passes only after a ring change, until all its
-// hints have been checked for changed owners. It returns the delay until it should be called
-// again.
+// startDuePasses starts a [pass] (one iteration over a node's hints) for each target that has hints
+// and is not backing off, up to maxConcurrentTargets. A target that is down gets passes only after
+// a ring change, until all its hints have been checked for changed owners. It returns the delay
+// until it should be called again.
 func (r *Replayer) startDuePasses(
 	ctx context.Context, targets map[ring.NodeID]*target, results chan<- *pass, passes *sync.WaitGroup,
 ) time.Duration {
@@ -144,7 +146,9 @@ func (r *Replayer) finishPass(t *target, done *pass) {
 	if done.numDelivered > 0 {
 		t.numFailedPasses = 0
 	}
-	// A hint whose item changed during delivery needs another pass, even if its target is down.
+	// Record that all hints have been checked against this ring, so that a target that is down gets
+	// no more passes until the ring changes again. Do not record it if a hint must be sent again,
+	// because its delivery failed or its item changed during delivery.
 	if done.complete && done.numFailed+done.numAckedButChanged == 0 && done.err == nil {
 		t.scannedRingGen = done.ringGen
 	}

@@ -19,6 +19,7 @@ type Stats struct {
 	Active int
 }
 
+// counters holds the live values of the fields of [Stats].
 type counters struct {
 	delivered, bytes, changed, failed atomic.Uint64
 	corrupt, activeTargets            atomic.Int64

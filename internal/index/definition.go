@@ -14,9 +14,11 @@ import (
 
 // Limits of an index.
 const (
-	MaxFields       = 8
+	MaxFields = 8
+	// MaxPointerBytes limits the length of a field's JSON Pointer.
 	MaxPointerBytes = 1024
-	// MaxTermBytes is the size of the longest term. A value with a longer term is not indexed.
+	// MaxTermBytes limits the size of a term, the encoding of all indexed fields of one value. A
+	// value with a longer term is not indexed.
 	MaxTermBytes = 4 << 10
 )
 

@@ -14,12 +14,13 @@ import (
 const maxDepth = 1000
 
 // The scanning functions in this file return the offset just past the JSON element that they
-// scanned. After a syntax error, they return invalid instead.
+// scanned. After a syntax error, they return invalidOffset instead.
 const invalidOffset = -1
 
 // fieldSet is a set of indexed fields. Bit i stands for Definition.fields[i].
 type fieldSet uint8
 
+// first returns the lowest field index in the set.
 func (f fieldSet) first() int { return bits.TrailingZeros8(uint8(f)) }
 
 // scanner validates a JSON document and locates the indexed fields in one pass. It runs for every
@@ -28,7 +29,7 @@ func (f fieldSet) first() int { return bits.TrailingZeros8(uint8(f)) }
 type scanner struct {
 	// paths holds the JSON Pointer of each indexed field, split into segments.
 	paths [][]string
-	found [MaxFields][]byte // the JSON text of each field, or nil
+	found [MaxFields][]byte // the JSON text of each indexed field; nil if it was not found
 }
 
 // scan reports whether b is valid JSON, after an optional byte order mark.

@@ -8,16 +8,17 @@ import (
 	"strconv"
 )
 
-// Within a term, each field has its zero bytes escaped and ends with a terminator, as in storage
-// keys. The terminator sorts before any content, so "a" sorts before "ab" whatever field follows.
+// Within a term (the encoded indexed fields of one value), each field has its zero bytes escaped
+// and ends with a terminator, as in storage keys. The terminator sorts before any content, so "a"
+// sorts before "ab" whatever field follows.
 const (
 	escapedZero = "\x00\xff"
 	terminator  = "\x00\x01"
 )
 
 // maxRawFieldBytes limits the JSON text of a field before it is decoded. In the worst case, one
-// byte of a term takes 8 bytes of JSON: base64 needs 4/3 characters per byte, and each character
-// can be written as a 6-byte \uXXXX escape.
+// byte of the decoded field takes 8 bytes of JSON: base64 needs 4/3 characters per byte, and each
+// character can be written as a 6-byte \uXXXX escape.
 const maxRawFieldBytes = 8 * MaxTermBytes
 
 // AppendTerm appends the index term of value (the encoding of its indexed fields) to dst. It

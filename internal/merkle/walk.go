@@ -17,9 +17,9 @@ const maxLevelsPerStep = 4
 // miss new differences, which the next walk finds.
 type Walk struct {
 	height   int
-	depth    int
-	nodes    []int // differing nodes at depth
-	maxNodes int
+	depth    int   // the depth that the walk has reached; the root is at depth 0
+	nodes    []int // indexes of the tree nodes at the current depth whose hashes differ
+	maxNodes int   // the maximum length of nodes
 }
 
 // NewWalk starts comparing two trees whose root hashes differ. bits is the height of both trees. To
@@ -74,9 +74,10 @@ func (w *Walk) Compare(local *Tree, remote []Hash) error {
 	return nil
 }
 
-// DescendantHashes returns the hashes that a peer's [Walk] needs for its pending nodes. The
-// arguments are untrusted, so it returns [ErrInvalidWalk] if the depth or nodes are out of range,
-// or the nodes are not in ascending order.
+// DescendantHashes returns the reply to one request of a peer's [Walk]: for each of the given tree
+// nodes at depth, the hashes of its descendants up to maxLevelsPerStep levels below. The arguments
+// are untrusted, so it returns [ErrInvalidWalk] if the depth or nodes are out of range, or the
+// nodes are not in ascending order.
 func DescendantHashes(t *Tree, depth int, nodes []int) ([]Hash, error) {
 	if depth < 0 || depth >= t.height {
 		return nil, fmt.Errorf("%w: depth %d is out of range for a tree of height %d", ErrInvalidWalk, depth, t.height)
@@ -93,5 +94,6 @@ func DescendantHashes(t *Tree, depth int, nodes []int) ([]Hash, error) {
 	return hashes, nil
 }
 
-// levelsPerStep returns the number of levels that a walk descends from depth.
+// levelsPerStep returns the number of tree levels that a [Walk] at the given depth descends in its
+// next round trip. bits is the height of the tree.
 func levelsPerStep(bits, depth int) int { return min(maxLevelsPerStep, bits-depth) }

@@ -8,7 +8,7 @@ import (
 )
 
 // OpenFiles returns a Reader for the rows of several files in turn. Row.Number continues across
-// files, whereas Row.Line refers to Row.File. The caller must call Close.
+// files, whereas Row.Line restarts in each file. The caller must call Close.
 func OpenFiles(paths []string, o Options) *Reader {
 	s := &fileSequence{paths: paths, options: o}
 	return &Reader{next: s.nextRow, files: s}
@@ -49,7 +49,7 @@ func (s *fileSequence) nextRow() (Row, error) {
 	return Row{}, io.EOF
 }
 
-// openFile opens the current file unless it is open.
+// openFile opens the current file unless it is already open.
 func (s *fileSequence) openFile() (err error) {
 	if s.file != nil {
 		return nil
@@ -58,7 +58,8 @@ func (s *fileSequence) openFile() (err error) {
 		return err
 	}
 	if s.reader, err = Open(s.file, s.options); err != nil {
-		// Do not wrap the error, because io.EOF marks the end of the last file.
+		// Use %v rather than %w. If err matched io.EOF, callers would take it as the end of the
+		// last file.
 		return fmt.Errorf("%s: %v", s.paths[0], err)
 	}
 	return nil

@@ -16,8 +16,9 @@ var delimiters = []string{",", ";", "\t", "|"}
 // such as a title.
 const maxTitleLines = 50
 
-// findHeader consumes the blank rows and the "sep=" line that may precede the header, and returns
-// the delimiter of the header. It returns io.EOF if the file has no header.
+// findHeader consumes the blank rows and Excel's delimiter declaration (such as "sep=;") that may
+// precede the header, and returns the delimiter of the header. It returns io.EOF if the file has no
+// header.
 func findHeader(w *lookaheadBuffer, o Options) (delimiter string, err error) {
 	candidates, declared := delimiters, o.Format != Auto
 	if o.Format == TSV {

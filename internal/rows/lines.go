@@ -25,7 +25,8 @@ type lineReader struct {
 	lineNumber   int
 	offset       int64
 	maxLineBytes int
-	// skippedLines is the number of lines before the first row.
+	// skippedLines is the number of lines that Options.SkipLines discarded at the start of the
+	// file. lineNumber does not include them.
 	skippedLines int
 }
 

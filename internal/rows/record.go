@@ -13,7 +13,7 @@ import (
 type lookaheadBuffer struct {
 	r   io.Reader
 	buf []byte
-	err error // sticky error of r
+	err error // the first error that r returned, including io.EOF
 	// crEndsLine makes a carriage return end a line even if no line feed follows.
 	crEndsLine bool
 	// consumedLines is the number of lines before buf.

@@ -83,7 +83,8 @@ func (r *Reader) Next() (Row, error) {
 // content.
 type Options struct {
 	Format Format
-	// JSONOnly makes format detection choose JSON Lines for any text that is not JSON.
+	// JSONOnly excludes CSV and TSV from format detection. Text that does not look like JSON is
+	// then read as JSON Lines.
 	JSONOnly bool
 	// Quotes applies to CSV and TSV. Open rejects it for JSON.
 	Quotes QuoteMode
@@ -126,8 +127,9 @@ func Open(file io.Reader, o Options) (*Reader, error) {
 	return &Reader{Format: JSONLines, Seekable: !changed && !bareCR && o.SkipLines == 0, next: l.nextRow}, nil
 }
 
-// Resume continues reading a JSON Lines file at a position that a Seekable Reader reached. The file
-// must be positioned at offset, the end of the given line.
+// Resume continues reading a JSON Lines file after a row that an earlier, Seekable Reader returned.
+// line and offset are that row's Number and EndOffset. The caller must first seek the file to
+// offset.
 func Resume(file io.Reader, line int, offset int64) *Reader {
 	return &Reader{
 		Format: JSONLines, Seekable: true,
@@ -237,7 +239,7 @@ func (v *jsonReader) nextRow() (Row, error) {
 		return Row{Number: v.rowNumber, Err: errNotUTF8}, nil
 	}
 	var line bytes.Buffer
-	if err := json.Compact(&line, raw); err != nil { // the value must fit on one line for export
+	if err := json.Compact(&line, raw); err != nil { // starling export writes one value per line
 		return Row{}, fmt.Errorf("value %d: %w", v.rowNumber, err)
 	}
 	return Row{Number: v.rowNumber, Value: line.Bytes()}, nil

@@ -25,8 +25,8 @@ type tableReader struct {
 	// decides once for the whole file, at the first quotation mark. quotingUndecided is true until
 	// then. quotingGuessed is true if the evidence for the decision was ambiguous.
 	detectQuoting, quotingUndecided, quotingGuessed bool
-	// warnedMultiline is set once checkMultiline has issued its warning, which it does once per
-	// file.
+	// warnedMultiline is set after the first warning that a quoted field may have merged several
+	// rows. checkMultiline warns only once per file.
 	warnedMultiline bool
 }
 

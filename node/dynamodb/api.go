@@ -1,10 +1,11 @@
 // Package dynamodb serves the Amazon DynamoDB API (version 2012-08-10) on a node's API port.
 //
-// A table is a linearizable bucket with a schema (package table), and an item's value is its DynamoDB
-// JSON (package attr). Handlers call their node through the Go client and an in-process connection, as
-// the user whose access key signed the request (package sigv4). Permissions, admission control and the
-// audit log therefore apply unchanged. The node does not understand expressions (package expr), so a
-// write that has one is a read followed by a compare-and-set; see writeQueues.
+// A table is a linearizable bucket with a schema (package table), and an item's value is its
+// DynamoDB JSON (package attr). Handlers call their node through the Go client and an in-process
+// connection, acting as the user whose access key signed the request (package sigv4). Permissions,
+// admission control and the audit log therefore apply unchanged. The node does not understand
+// expressions (package expr), so a write that has one is a read followed by a compare-and-set; see
+// writeQueues.
 //
 // "Native" refers to Starling's own API. To add an operation, list it in operations.go.
 package dynamodb
@@ -29,18 +30,20 @@ import (
 const (
 	// transferTimeout limits the time to receive a request body, and the time to send a response.
 	transferTimeout = 30 * time.Second
-	// memoryWait limits the wait for a memory quota.
+	// maxMemoryWait limits how long a request waits to reserve memory.
 	memoryWait = 2 * time.Second
-	// unreservedBytes is the memory that a request or its response may use without a quota.
+	// maxUnreservedBytes is the most memory that a request body or a response may use without
+	// reserving it from one of the node's memory pools.
 	unreservedBytes = jsonCopies * nodehttp.SmallBodyBytes
 	// jsonCopies estimates how many copies of a JSON text are in memory while it is decoded or encoded.
 	jsonCopies = 4
 )
 
+// api is the HTTP handler for the DynamoDB API. It holds the state that all requests share.
 type api struct {
 	node   *node.APIBackend
 	client *client.Client
-	next   http.Handler
+	next   http.Handler // serves all paths other than "/"
 	tables tableCache
 	queues writeQueues
 }
@@ -57,7 +60,8 @@ type request struct {
 	w    http.ResponseWriter
 	http *http.Request
 	// accessKeyID is empty if the node does not require credentials.
-	accessKeyID              string
+	accessKeyID string
+	// bodyQuota and responseQuota hold the memory reserved for the request body and the response.
 	bodyQuota, responseQuota inflight.Reservation
 }
 
@@ -76,7 +80,8 @@ func (a *api) ServeHTTP(w http.ResponseWriter, httpRequest *http.Request) {
 	}
 }
 
-// serve sends a response, unless it returns an error.
+// serve handles the request and sends the response. If it returns an error, it has sent nothing,
+// and the caller must send the error.
 func (r *request) serve() error {
 	if status, err := r.node.CheckOrigin(r.w, r.http); err != nil {
 		return errorf(accessDenied, "%v", err).withStatus(status)
@@ -115,7 +120,8 @@ func (r *request) serveOperation() error {
 	timeout := max(op.minTimeout, r.node.Config.RequestTimeout)
 	ctx, cancel := context.WithTimeout(ctx, timeout)
 	defer cancel()
-	// net/http cancels ctx when the read deadline passes, even after the body has been read.
+	// Clear the deadline for reading the body. Otherwise net/http would cancel ctx when that
+	// deadline passes, even though the body has been read.
 	_ = http.NewResponseController(r.w).SetReadDeadline(time.Time{})
 	output, err := op.run(r, ctx, body)
 	if err == nil {
@@ -129,6 +135,8 @@ func (r *request) reserveResponse(ctx context.Context, size int) error {
 	return r.reserve(ctx, r.node.Pages, &r.responseQuota, jsonCopies*int64(size))
 }
 
+// reserve grows quota to size bytes of memory from pool, and waits up to maxMemoryWait if the pool
+// is full. Small sizes need no reservation.
 func (r *request) reserve(ctx context.Context, pool *inflight.MemoryPool, quota *inflight.Reservation, size int64) error {
 	if size <= unreservedBytes || quota.TryGrow(pool, size) {
 		return nil

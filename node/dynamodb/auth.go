@@ -13,8 +13,8 @@ import (
 	"github.com/starling-db/starling/node/dynamodb/sigv4"
 )
 
-// readSignedBody reads the request body and verifies the signature, if the node requires one. Native
-// calls with the returned context have the permissions of the signing user.
+// readSignedBody reads the request body and verifies the signature, if the node requires one. Calls
+// to Starling's own API with the returned context have the permissions of the signing user.
 func (r *request) readSignedBody(op operation) (context.Context, []byte, error) {
 	ctx := r.http.Context()
 	if !r.node.RequiresCredentials(ctx) {
@@ -25,7 +25,8 @@ func (r *request) readSignedBody(op operation) (context.Context, []byte, error) 
 	if err != nil {
 		return nil, nil, r.rejectSignature(err)
 	}
-	// Check the key ID before reading the body, so that a caller without one cannot reserve memory.
+	// Check the key ID before reading the body, so that a caller without a known key cannot reserve
+	// memory.
 	key, err := r.node.LookUpAccessKey(ctx, signature.KeyID)
 	if err != nil {
 		return nil, nil, err

@@ -16,7 +16,9 @@ const (
 	maxBatchReads  = 100
 	// maxBatchGetBytes is the response size above which BatchGetItem leaves keys unprocessed.
 	maxBatchGetBytes = 16 << 20
-	// batchGetConcurrency also limits the items that a batch reads before it reserves memory for them.
+	// batchGetConcurrency is the number of items that BatchGetItem reads in parallel. Memory is
+	// reserved only after an item is read, so this also limits the memory used without a
+	// reservation.
 	batchGetConcurrency = 8
 )
 
@@ -52,7 +54,8 @@ type batchWriteRequest struct {
 	} `json:",omitempty"`
 }
 
-// batchWrite is a write together with its form in the request, which UnprocessedItems repeats.
+// batchWrite is one parsed write of a BatchWriteItem request. It keeps the original parameters,
+// because the response returns them in UnprocessedItems if the client must retry the write.
 type batchWrite struct {
 	*itemWrite
 	tableName string
@@ -119,7 +122,8 @@ type keysAndAttributes struct {
 	ConsistentRead bool `json:",omitempty"`
 }
 
-// batchRead is a read together with its form in the request, and its result.
+// batchRead is one parsed read of a BatchGetItem request, with its result. It keeps the original
+// key, because the response returns it in UnprocessedKeys if the client must retry the read.
 type batchRead struct {
 	itemRead
 	tableName   string
@@ -150,7 +154,8 @@ func (r *request) parseBatchReads(ctx context.Context, in *batchGetItemInput) (r
 
 var errBatchFull = errorf(throttled, "the response has reached its size limit")
 
-// executeBatchReads sets the results of reads, and returns the error of each.
+// executeBatchReads reads the items, stores each result in its batchRead, and returns one error per
+// read. If the response becomes too large, the remaining reads get errBatchFull.
 func (r *request) executeBatchReads(ctx context.Context, reads []*batchRead) []error {
 	errs, size := slices.Repeat([]error{errBatchFull}, len(reads)), 0
 	for start := 0; start < len(reads); start += batchGetConcurrency {

@@ -8,7 +8,7 @@ import (
 	"github.com/starling-db/starling/node/dynamodb/table"
 )
 
-// The item sizes that one capacity unit covers.
+// The number of bytes read or written per capacity unit, DynamoDB's unit of billing.
 const (
 	readUnitBytes  = 4 << 10
 	writeUnitBytes = 1 << 10
@@ -25,6 +25,8 @@ func (p capacityParams) newMeter() capacityMeter {
 
 // capacityMeter computes the capacity units that DynamoDB would charge for a request.
 type capacityMeter struct {
+	// enabled is set if the request asked for its consumed capacity, and byIndex if it also asked
+	// for a breakdown by index. transactional is set for transactions, which cost twice as much.
 	enabled, byIndex, transactional bool
 	tables                          []*consumedCapacity
 }
@@ -51,7 +53,8 @@ func (u capacityUnits) plus(v capacityUnits) capacityUnits {
 	}
 }
 
-// unitsFor rounds up, and charges one unit for an absent item.
+// unitsFor converts size bytes to capacity units, rounding up. Even an absent item (size 0) costs
+// one unit.
 func unitsFor(size, unitBytes int) float64 { return float64(max(1, (size+unitBytes-1)/unitBytes)) }
 
 // addRead charges for reading size bytes from ix, or from the table if ix is nil.
@@ -129,7 +132,8 @@ func (m *capacityMeter) add(t *tableInfo, ix *table.Index, units capacityUnits) 
 	}
 }
 
-// single returns the capacity of a request on one table, or nil if the request did not ask for it.
+// singleTableCapacity returns the capacity consumed by a request that accesses only one table. It
+// returns nil if the request did not set ReturnConsumedCapacity to TOTAL or INDEXES.
 func (m *capacityMeter) single() *consumedCapacity {
 	if len(m.tables) == 0 {
 		return nil
@@ -137,7 +141,8 @@ func (m *capacityMeter) single() *consumedCapacity {
 	return m.tables[0]
 }
 
-// addTo adds the capacity of each table to the response of a batch or transaction, and returns it.
+// addTo adds each table's consumed capacity to the response of a batch or transaction, and returns
+// the response.
 func (m *capacityMeter) addTo(response object) object {
 	if len(m.tables) > 0 {
 		response["ConsumedCapacity"] = m.tables

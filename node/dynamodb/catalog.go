@@ -32,22 +32,24 @@ type tableInfo struct {
 	bucket *metadata.Bucket
 }
 
-// newTableInfo returns nil if b is not a table.
+// newTableInfo decodes the schema of bucket b. It returns nil if b is not a DynamoDB table.
 func newTableInfo(b *metadata.Bucket) *tableInfo {
 	s, err := table.ParseSchema(b.Schema)
 	if err != nil || b.Policy != causal.Linear || checkName(b.Name) != nil {
 		return nil
 	}
-	// As in DynamoDB, a restored copy does not inherit the following settings. TTL is disabled even if
-	// the copy has the original's name, because it would delete the restored items.
+	// A table restored from a backup has the original table's schema. As in DynamoDB, it must not
+	// inherit tags, deletion protection or TTL. The TTL check compares bucket IDs, so that TTL does
+	// not delete the restored items even if the copy has the original's name.
 	if s.Name != b.Name {
 		s.Name, s.Tags, s.DeletionProtection = b.Name, nil, false
 	}
 	if s.TTLBucketID != b.ID {
 		s.TTLAttribute = ""
 	}
-	// An index exists only while the bucket has its native index. Creating or dropping the native
-	// index is therefore the commit point of an UpdateTable request that adds or deletes an index.
+	// Ignore an index in the schema unless the bucket has the Starling index that implements it. An
+	// UpdateTable request that adds or deletes an index thus takes effect at the moment when the
+	// Starling index is created or dropped.
 	s.Indexes = slices.DeleteFunc(s.Indexes, func(ix table.Index) bool {
 		native, err := b.Index(ix.Name)
 		return err != nil || !slices.EqualFunc(native.Definition.Fields(), ix.Fields(),
@@ -63,7 +65,7 @@ func (t *tableInfo) decodeItem(key client.Key, versions []client.Version) (attr.
 	}
 	item, err := attr.ParseItem(versions[0].Value)
 	if err == nil {
-		itemKey, _ := t.KeyOf(item) // an invalid key is empty, and so does not match
+		itemKey, _ := t.KeyOf(item) // on error, itemKey is empty and the comparison fails
 		if bytes.Equal(itemKey.Partition, key.Partition) && bytes.Equal(itemKey.Sort, key.Sort) {
 			return item, nil
 		}
@@ -79,7 +81,7 @@ type tableCache struct {
 	byName map[string]*tableInfo
 }
 
-// get returns nil if b is not a table.
+// get returns the decoded table for bucket b, or nil if b is not a DynamoDB table.
 func (c *tableCache) get(b *metadata.Bucket) *tableInfo {
 	if b.Schema == "" {
 		return nil
@@ -88,7 +90,7 @@ func (c *tableCache) get(b *metadata.Bucket) *tableInfo {
 	defer c.mu.Unlock()
 	t := c.byName[b.Name]
 	if t == nil || t.bucket != b {
-		if c.byName == nil || len(c.byName) > metadata.MaxBuckets { // evict deleted tables
+		if c.byName == nil || len(c.byName) > metadata.MaxBuckets { // reset to drop deleted tables
 			c.byName = map[string]*tableInfo{}
 		}
 		t = newTableInfo(b)
@@ -166,7 +168,8 @@ func (a *api) refreshTables(ctx context.Context) error {
 	return nil
 }
 
-// tableToManage is like latestTable for a caller that is about to change or delete the table.
+// tableToManage returns the latest metadata of a table that is about to be changed or deleted. It
+// fails if the table is being restored, or if the user may not alter it.
 func (a *api) tableToManage(ctx context.Context, nameOrARN string) (*tableInfo, error) {
 	t, err := a.latestTable(ctx, nameOrARN)
 	if err != nil {

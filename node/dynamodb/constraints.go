@@ -15,7 +15,7 @@ import (
 var attributeValueType = reflect.TypeFor[attr.Value]()
 
 // checkFields enforces the "check" tags of all structs within v. A tag is a comma-separated list of
-// these constraints, of which only the first applies to a field that has its zero value:
+// these constraints. If a field has its zero value, only "required" is checked.
 //
 //	required      the field is not zero
 //	min=N, max=N  bounds on a number, or on the length of a string, slice or map

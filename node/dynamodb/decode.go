@@ -13,18 +13,19 @@ import (
 )
 
 const (
-	// maxJSONDepth allows for the 32 levels of an attribute value, each of which is two levels of JSON,
-	// inside the most deeply nested request parameter.
+	// maxJSONDepth limits the nesting of a request body. An attribute value can be nested 32 levels
+	// deep, and each level takes two levels of JSON, as in {"L":[...]}. The remainder allows for
+	// the request parameters that enclose the value.
 	maxJSONDepth = 80
-	// maxJSONValues limits the values in a request, because a decoded value can be much larger than its
-	// text. The limit allows for any single item.
+	// maxJSONValues limits the number of JSON values in a request, because a decoded value can be
+	// much larger than its text. The limit is high enough for any single valid item.
 	maxJSONValues = 1 << 20
 	// bytesPerJSONValue estimates the memory of a decoded value, excluding its text.
 	bytesPerJSONValue = 128
 )
 
-// decode decodes a request body into the struct that input points to, and validates it. A parameter
-// that the struct lacks is rejected by name.
+// decode decodes a request body into the struct that input points to, and validates it. If the body
+// has a parameter that the struct lacks, the error names it as unsupported.
 func (r *request) decode(ctx context.Context, body []byte, input any) error {
 	values, depth := measureJSON(body)
 	switch {
@@ -57,7 +58,8 @@ func decodeError(body []byte, err error) error {
 	if errors.Is(err, attr.ErrMalformed) {
 		return errorf(serializationError, "%.1000v", err)
 	}
-	if name, ok := strings.CutPrefix(err.Error(), "json: unknown field "); ok { // the error has no type
+	// encoding/json has no error type for an unknown field, so match the message.
+	if name, ok := strings.CutPrefix(err.Error(), "json: unknown field "); ok {
 		return invalidf("%s", unsupportedMessage("parameter", name))
 	}
 	return asInvalid(err)

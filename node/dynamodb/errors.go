@@ -46,7 +46,8 @@ const (
 	transactionConflict = dynamoDBNamespace + "TransactionConflictException"
 )
 
-// apiError is an error response. A write to an item can have taken effect only if the status is 500.
+// apiError is an error response. If a write to an item fails with HTTP status 500, its outcome is
+// unknown. Any other error status means that the write had no effect.
 type apiError struct {
 	Type errorType `json:"__type"`
 	// DynamoDB capitalizes the name of the message field in some exceptions, and some SDKs accept only
@@ -72,6 +73,7 @@ func errorf(t errorType, format string, args ...any) *apiError {
 	return &apiError{Type: t, Message: message, CapitalizedMessage: message, status: http.StatusBadRequest}
 }
 
+// invalidf returns a ValidationException with a formatted message.
 func invalidf(format string, args ...any) *apiError { return errorf(validationError, format, args...) }
 
 // asInvalid converts err to a ValidationException. It returns nil if err is nil.
@@ -90,7 +92,8 @@ func internalf(format string, args ...any) *apiError {
 	return errorf(internalServerError, format, args...).withStatus(http.StatusInternalServerError)
 }
 
-// typesByReason maps native error reasons to exceptions. It takes precedence over typesByCode.
+// typesByReason maps Starling's error reasons to DynamoDB exceptions. It takes precedence over
+// typesByCode.
 var typesByReason = map[string]errorType{
 	"RESTORING":            resourceNotFound,
 	"UNKNOWN_INDEX":        validationError,
@@ -116,7 +119,8 @@ var typesByCode = map[codes.Code]errorType{
 	codes.Canceled:           serviceUnavailable,
 }
 
-// toAPIError converts a non-nil error of this package, the client or the node.
+// toAPIError converts a non-nil error from this package, the Go client or the node to a DynamoDB
+// error response.
 func toAPIError(err error) *apiError {
 	if e, ok := errors.AsType[*apiError](err); ok {
 		return e
@@ -145,7 +149,8 @@ func toAPIError(err error) *apiError {
 // hasType reports whether err is reported as the exception t.
 func hasType(err error, t errorType) bool { return err != nil && toAPIError(err).Type == t }
 
-// replaceType changes the exception type of err if it is from, and returns other errors unchanged.
+// replaceType converts an exception of type "from" to one of type "to" with the same message. It
+// returns other errors unchanged.
 func replaceType(err error, from, to errorType) error {
 	if hasType(err, from) {
 		return errorf(to, "%s", toAPIError(err).Message)

@@ -17,7 +17,8 @@ type projectionParams struct {
 	AttributesToGet          []string          `json:",omitempty"`
 }
 
-// parseProjection returns nil if the request reads all attributes. p collects the errors.
+// parseProjection parses the list of attributes to return. It returns nil if the request reads all
+// attributes. Errors are reported later, by p.Finish.
 func (in *projectionParams) parseProjection(p *expr.Parser) *expr.Projection {
 	return cmp.Or(p.Projection(in.ProjectionExpression), p.LegacyProjection(in.AttributesToGet))
 }
@@ -28,7 +29,7 @@ type target struct {
 	key   client.Key
 }
 
-// itemID is the comparable form of a target.
+// itemID identifies an item in a form that can be used as a map key.
 type itemID struct {
 	bucketID              uint64
 	partitionKey, sortKey string

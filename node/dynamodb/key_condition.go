@@ -12,12 +12,12 @@ import (
 	"github.com/starling-db/starling/node/dynamodb/table"
 )
 
-// keyRange is a key condition in key order: the values of the leading key attributes, and bounds on
-// the next attribute. A bound or prefix is nil if the condition has none.
+// keyRange is the range of keys that a Query selects. equal holds the exact values of the leading
+// key attributes. from, to and prefix restrict the next key attribute, and are nil if unused.
 type keyRange struct {
 	equal            []attr.Value
 	from, to, prefix *attr.Value
-	exclusive        bool // of the only bound
+	exclusive        bool // set for < and >, which exclude the bound itself
 }
 
 // parseKeyCondition checks a key condition against the key of a table or index.
@@ -65,8 +65,9 @@ func (r *keyRange) add(t expr.KeyTerm) {
 	}
 }
 
-// sortKeyRange converts a condition on a table's key. Native bounds are inclusive, so the result can
-// cover one item more than the condition.
+// sortKeyRange converts r to the sort key range for a query on the table's bucket. The bounds of a
+// client.Range are always inclusive, so for < and > the caller must filter out the item that equals
+// the bound.
 func (r keyRange) sortKeyRange() client.Range {
 	if len(r.equal) == 2 {
 		r.from, r.to = &r.equal[1], &r.equal[1]
@@ -80,7 +81,7 @@ func (r keyRange) sortKeyRange() client.Range {
 	return client.Range{From: encode(r.from), To: encode(r.to), Prefix: encode(r.prefix)}
 }
 
-// indexRange converts a condition on an index's key.
+// indexRange converts r to the range for a query on a secondary index.
 func (r keyRange) indexRange() (out client.IndexRange) {
 	encode := func(v attr.Value) string {
 		if v.Type == attr.Binary {

@@ -8,12 +8,14 @@ import (
 	"github.com/starling-db/starling/internal/nodehttp"
 )
 
+// targetPrefix precedes the operation's name in the X-Amz-Target header.
 const targetPrefix = "DynamoDB_20120810."
 
-// requestLimits bounds the requests of an operation.
+// requestLimits holds the body size limit and the timeout of a DynamoDB operation.
 type requestLimits struct {
 	maxBodyBytes int64
-	// minTimeout replaces the node's request timeout if that is shorter.
+	// minTimeout is a lower bound on the operation's timeout, which is otherwise the node's request
+	// timeout.
 	minTimeout time.Duration
 }
 

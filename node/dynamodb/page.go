@@ -16,7 +16,8 @@ import (
 )
 
 const (
-	// maxPageBytes is the total size of the evaluated items at which a page ends.
+	// maxPageBytes limits one page of Query or Scan results. The page ends when the items read
+	// reach this total size, including the items that the filter rejects.
 	maxPageBytes = 1 << 20
 	// maxPageTime ends a page early, so that a slow scan makes progress instead of timing out.
 	maxPageTime = 10 * time.Second
@@ -52,17 +53,22 @@ type page struct {
 	index      *table.Index // nil if the request reads the table itself
 	filter     *expr.Condition
 	projection *expr.Projection
-	limit      int        // 0 if there is none
-	startKey   client.Key // the bucket key of ExclusiveStartKey
-	// These fields are false if the projection of the index limits the attributes that the filter
-	// sees, or that the response contains. Only a local index can go beyond its projection.
+	limit      int        // the maximum number of items to evaluate; 0 for no limit
+	startKey   client.Key // ExclusiveStartKey, converted to a Starling key
+	// fetchesWholeItems is true if the filter sees all attributes of an item, and returnsWholeItems
+	// is true if the response may contain any of them. Otherwise, only the attributes that the
+	// index projects are available. A request can use unprojected attributes only with a local
+	// index.
 	fetchesWholeItems, returnsWholeItems bool
 
-	out                           pageOutput
+	out pageOutput
+	// evaluatedBytes is the size of the items read so far, before filtering. responseBytes is the
+	// length of the JSON in out.Items.
 	evaluatedBytes, responseBytes int
 }
 
-// newPage validates the shared parameters. The caller has already given its own expressions to parser.
+// newPage validates the parameters that Query and Scan share, and returns an empty page. It calls
+// parser.Finish, so the caller must already have parsed the parameters specific to its operation.
 func (r *request) newPage(
 	ctx context.Context, in *pageParams, parser *expr.Parser, legacyFilter *expr.Condition,
 ) (*page, error) {
@@ -137,7 +143,8 @@ func (p *page) parseStartKey() (err error) {
 	return nil
 }
 
-// positionOf returns the LastEvaluatedKey that resumes after item.
+// paginationKey returns the table and index key attributes of item. A response returns them as
+// LastEvaluatedKey, so that the next request can resume after item.
 func (p *page) positionOf(item attr.Item) attr.Item {
 	position := p.table.Key.Extract(item)
 	if p.index != nil && p.index.Key.IsPresent(item) {
@@ -146,11 +153,11 @@ func (p *page) positionOf(item attr.Item) attr.Item {
 	return position
 }
 
-// nativePages is the result of a native query or scan.
+// nativePages iterates over the result pages of a query or scan in Starling's own (native) API.
 type nativePages = iter.Seq2[client.Page, error]
 
-// readItems reserves memory for a native page and calls visit with each decoded item until visit
-// returns false. more is false if it did.
+// readItems reserves memory for one page of results from the Starling client, and calls visit with
+// each decoded item. If visit returns false, readItems stops and returns false.
 func (p *page) readItems(ctx context.Context, native client.Page, visit func(client.Item, attr.Item) bool) (more bool, _ error) {
 	size := p.responseBytes
 	for _, stored := range native.Items {
@@ -168,7 +175,8 @@ func (p *page) readItems(ctx context.Context, native client.Page, visit func(cli
 	return true, nil
 }
 
-// fill evaluates the items of source that satisfy keyCondition, which may be nil, until the page is full.
+// fill adds items from source until the page is full, and returns the response. It skips items that
+// do not satisfy keyCondition, which may be nil.
 func (p *page) fill(ctx context.Context, source nativePages, keyCondition *expr.Condition) (any, error) {
 	var last attr.Item
 	start := time.Now()

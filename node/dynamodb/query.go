@@ -20,7 +20,7 @@ type queryInput struct {
 	ScanIndexForward           *bool
 }
 
-// queryPage is the page of a Query request.
+// queryPage builds the response to one Query request.
 type queryPage struct {
 	*page
 	keyCondition *expr.Condition
@@ -84,7 +84,9 @@ func (q *queryPage) queryTable(ctx context.Context) nativePages {
 		bounds.From = q.startKey.Sort
 	}
 	if q.limit > 0 {
-		bounds.Limit = min(q.limit, maxPageBytes) + 1 // the first item may lie on an exclusive bound
+		// Read one extra item. The range is inclusive, so its first item may have to be discarded:
+		// it may equal ExclusiveStartKey or the bound of a < or > condition.
+		bounds.Limit = min(q.limit, maxPageBytes) + 1
 	}
 	isStartKey := func(item client.Item) bool { return resumes && bytes.Equal(item.Key.Sort, q.startKey.Sort) }
 	return func(yield func(client.Page, error) bool) {
@@ -96,7 +98,7 @@ func (q *queryPage) queryTable(ctx context.Context) nativePages {
 	}
 }
 
-// fillFromIndex fills the page from the part of a native index that follows ExclusiveStartKey.
+// fillFromIndex fills the page from the part of the secondary index that follows ExclusiveStartKey.
 func (p *page) fillFromIndex(ctx context.Context, bounds client.IndexRange) (any, error) {
 	if bounds.Limit = p.limit; p.in.ExclusiveStartKey != nil {
 		native, _ := p.table.bucket.Index(p.index.Name) // newTableInfo has checked that it exists
@@ -117,8 +119,9 @@ func (p *page) fillFromIndex(ctx context.Context, bounds client.IndexRange) (any
 	return p.fill(ctx, p.readIndex(ctx, bounds), nil)
 }
 
-// readIndex reads a native index in batches of bounds.Limit items. One batch may not fill the page,
-// because the native index also has items whose index key is invalid in DynamoDB.
+// readIndex reads the bucket's secondary index in batches of bounds.Limit items. One batch may not
+// fill the page, because the caller skips items whose index key Starling accepts but DynamoDB does
+// not, such as an empty string.
 func (p *page) readIndex(ctx context.Context, bounds client.IndexRange) nativePages {
 	return func(yield func(client.Page, error) bool) {
 		for {
@@ -131,14 +134,15 @@ func (p *page) readIndex(ctx context.Context, bounds client.IndexRange) nativePa
 	}
 }
 
-// localEntry is an item together with its sort key in a local index.
+// localIndexEntry is an item together with its sort key in a local secondary index.
 type localEntry struct {
 	client.Item
 	indexKey []byte
-	size     int // as counted toward maxPageBytes
+	size     int // the bytes that the item counts toward maxPageBytes
 }
 
-// compareEntries orders entries as the native index does, in the direction of the query.
+// compareEntries orders entries by index sort key and then by table sort key, as the bucket's index
+// does, in the direction of the query.
 func (q *queryPage) compareEntries(a, b localEntry) int {
 	if q.reverse {
 		a, b = b, a
@@ -146,9 +150,10 @@ func (q *queryPage) compareEntries(a, b localEntry) int {
 	return cmp.Or(bytes.Compare(a.indexKey, b.indexKey), bytes.Compare(a.Key.Sort, b.Key.Sort))
 }
 
-// sortPartition implements a consistent read of a local index. A native index query can miss an item
-// that is being written, so sortPartition reads all items of the partition key instead. It keeps only
-// the matches that belong on this page.
+// readLocalIndexConsistently implements ConsistentRead for a local secondary index. A query on the
+// bucket's index can miss an item that is being written, so this function instead reads all items
+// with the partition key and sorts them by index key. It keeps only the matches that fit on this
+// page.
 func (q *queryPage) sortPartition(ctx context.Context) (sorted client.Page, _ error) {
 	var entries []localEntry
 	name, start := q.index.Key.Sort[0].Name, q.in.ExclusiveStartKey
@@ -156,7 +161,9 @@ func (q *queryPage) sortPartition(ctx context.Context) (sorted client.Page, _ er
 		if !q.index.Contains(item) || !q.keyCondition.Matches(item) {
 			return true
 		}
-		if item = q.fetchedAttributes(item); !q.fetchesWholeItems { // drop the attributes that do not count toward the page's size
+		// Keep only the projected attributes. The others do not count toward the page's size limit,
+		// so that limit would not bound their memory.
+		if item = q.fetchedAttributes(item); !q.fetchesWholeItems {
 			stored.Versions[0].Value = item.Encode()
 		}
 		e := localEntry{stored, item[name].KeyBytes(), item.Size()}
@@ -180,7 +187,7 @@ func (q *queryPage) sortPartition(ctx context.Context) (sorted client.Page, _ er
 	return sorted, nil
 }
 
-// firstPageOf sorts entries and drops those that follow a full page.
+// firstPageOf sorts entries and drops those that do not fit on one page.
 func (q *queryPage) firstPageOf(entries []localEntry) []localEntry {
 	slices.SortFunc(entries, q.compareEntries)
 	size := 0

@@ -17,7 +17,8 @@ func (r *request) describeContinuousBackups(ctx context.Context, in *tableNameIn
 	return response, err
 }
 
-// recoveryStatus reports point-in-time recovery as enabled if the cluster is archiving.
+// recoveryStatus builds the response to DescribeContinuousBackups. Point-in-time recovery counts as
+// enabled if the cluster is writing to a backup archive.
 func (r *request) recoveryStatus(ctx context.Context, tableName string) (response object, enabled bool, _ error) {
 	t, err := r.latestTable(ctx, tableName)
 	if err != nil {
@@ -30,7 +31,8 @@ func (r *request) recoveryStatus(ctx context.Context, tableName string) (respons
 	recovery := object{"PointInTimeRecoveryStatus": "DISABLED"}
 	if archive.On {
 		recovery["PointInTimeRecoveryStatus"] = "ENABLED"
-		// A restore goes to the start of a second, at which the table must have existed.
+		// Restore times are whole seconds. The earliest is the first whole second that the archive
+		// covers and at which the table already existed.
 		earliest := max(archive.From.Add(time.Second-1).Unix(), t.bucket.Created.Time().Unix()+1)
 		if latest := archive.Until.Unix(); latest >= earliest {
 			recovery["EarliestRestorableDateTime"], recovery["LatestRestorableDateTime"] = earliest, latest
@@ -75,7 +77,7 @@ func (in *restoreTableInput) nativeRequest() (restore client.RestoreRequest, err
 	case !exactlyOne(in.RestoreDateTime != nil, in.UseLatestRestorableTime):
 		return restore, invalidf("exactly one of RestoreDateTime and UseLatestRestorableTime is required")
 	case in.RestoreDateTime == nil:
-	case *in.RestoreDateTime < 1 || *in.RestoreDateTime > 1<<33: // the native API reads 0 as the latest time
+	case *in.RestoreDateTime < 1 || *in.RestoreDateTime > 1<<33: // to Starling, 0 means the latest time
 		return restore, errorf(invalidRestoreTime, "RestoreDateTime is out of range")
 	default:
 		restore.At = time.Unix(int64(*in.RestoreDateTime), 0)
@@ -96,7 +98,8 @@ func (r *request) restoreTableToPointInTime(ctx context.Context, in *restoreTabl
 	if _, exists := r.node.Metadata().Bucket(restore.To); exists {
 		return nil, errorf(tableAlreadyExists, "Table already exists: %s", restore.To)
 	}
-	// The source may have been deleted, so a dry run checks that the archived bucket is a table.
+	// The source table may have been deleted, so its schema may exist only in the archive. Use a
+	// dry run (restore.Apply is false) to check that the archived bucket is a table.
 	plan, err := r.client.RestoreBucket(ctx, restore)
 	if err != nil {
 		return nil, r.restoreError(ctx, restore.Bucket, err)
@@ -120,7 +123,9 @@ func (r *request) restoreTableToPointInTime(ctx context.Context, in *restoreTabl
 	return object{"TableDescription": d}, nil
 }
 
-// restoreError converts the error of a native restore, which has one reason for several causes.
+// restoreError converts an error from RestoreBucket to a DynamoDB exception. Starling uses the same
+// error for causes that DynamoDB distinguishes, so restoreError checks whether the table is missing
+// or backups are disabled. If neither applies, it reports an invalid restore time.
 func (r *request) restoreError(ctx context.Context, source string, err error) error {
 	if !errors.Is(err, client.ErrArchive) && !errors.Is(err, client.ErrUnknownBucket) {
 		return replaceType(err, resourceInUse, tableAlreadyExists)

@@ -18,7 +18,8 @@ type scanInput struct {
 	TotalSegments *int32 `check:"min=1,max=1000000"`
 }
 
-// segment is one of several equal ranges of ring tokens in a parallel scan.
+// segment is one worker's share of a parallel Scan. The hash ring is divided into total equal
+// ranges, and number is the 0-based index of this range.
 type segment struct{ number, total uint64 }
 
 func (in *scanInput) segment() (segment, error) {
@@ -31,7 +32,8 @@ func (in *scanInput) segment() (segment, error) {
 	return segment{uint64(*in.Segment), uint64(*in.TotalSegments)}, nil
 }
 
-// firstToken returns number × 2⁶⁴ / total, rounded up.
+// firstToken returns the segment's first position on the hash ring: number × 2⁶⁴ / total, rounded
+// up.
 func (s segment) firstToken() ring.Token {
 	first, _ := bits.Div64(s.number, s.total-1, s.total)
 	return ring.Token(first)
@@ -42,7 +44,8 @@ func (s segment) contains(token ring.Token) bool {
 	return number == s.number
 }
 
-// endsBefore reports whether a scan that has covered this fraction of the ring has passed the segment.
+// endsBefore reports whether a scan has passed the end of the segment. progress is the scan's
+// position as a fraction of the hash ring, from 0 to 1.
 func (s segment) endsBefore(progress float64) bool {
 	const roundingMargin = 1e-12
 	return progress > float64(s.number+1)/float64(s.total)+roundingMargin
@@ -64,7 +67,8 @@ func (r *request) scan(ctx context.Context, in *scanInput) (any, error) {
 	case in.ExclusiveStartKey != nil && !seg.contains(ring.TokenOf(p.table.bucket.ID, p.startKey.Partition)):
 		return nil, errStartKeyOutOfRange
 	}
-	// Other index scans read the table too, because a native index has no segments or consistent reads.
+	// Scan the table itself. This also serves scans of a local index and parallel scans of a global
+	// index, because Starling's indexes support neither consistent reads nor segments.
 	return p.fill(ctx, p.scanSegment(ctx, seg), nil)
 }
 
@@ -75,7 +79,9 @@ func (p *page) scanSegment(ctx context.Context, seg segment) nativePages {
 	if p.in.ExclusiveStartKey != nil {
 		options.Resume = kv.ScanTokenAfter(bucketID, p.startKey.Partition, p.startKey.Sort)
 	}
-	if p.index == nil { // otherwise items that are not in the index would count toward the limit
+	// An index scan skips the items that are not in the index, so it may need to read more than
+	// p.limit items from the table.
+	if p.index == nil {
 		options.Limit = p.limit
 	}
 	isOutside := func(item client.Item) bool { return !seg.contains(ring.TokenOf(bucketID, item.Key.Partition)) }

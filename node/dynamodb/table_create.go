@@ -16,7 +16,8 @@ import (
 const (
 	billingProvisioned = "PROVISIONED"
 	billingOnDemand    = "PAY_PER_REQUEST"
-	// emptyIndexWait limits how long CreateTable waits for the nodes to open the new indexes.
+	// emptyIndexWait limits how long CreateTable waits for the new table's empty indexes to become
+	// ready.
 	emptyIndexWait = 5 * time.Second
 )
 
@@ -64,7 +65,8 @@ type tableSettings struct {
 	TableClass                string `check:"enum=STANDARD|STANDARD_INFREQUENT_ACCESS"`
 	DeletionProtectionEnabled *bool
 	table.Capacity
-	// Provisioning tools send these parameters even to leave the features disabled.
+	// Streams and server-side encryption (SSE) are not supported. The parameters are accepted if
+	// they leave those features disabled, because provisioning tools send them even then.
 	StreamSpecification *struct {
 		StreamEnabled  bool
 		StreamViewType string

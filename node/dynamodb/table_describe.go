@@ -106,8 +106,8 @@ func newTableDescription(s *table.Schema, b client.Bucket, building []string) ta
 	return d
 }
 
-// clientBucket returns the properties of the table's bucket that newTableDescription needs, except
-// for its size.
+// clientBucket converts the table's bucket metadata to the client.Bucket that newTableDescription
+// takes. The item count and size are left zero.
 func (t *tableInfo) clientBucket() client.Bucket {
 	return client.Bucket{Name: t.Name, ID: t.bucket.ID, Created: t.bucket.Created.Time(), Restoring: t.bucket.Restore != nil}
 }

@@ -48,8 +48,9 @@ func (in *updateTableInput) indexChange() (c indexChange, _ error) {
 	return c, nil
 }
 
-// changeSchema applies the request to t. An index to be deleted stays in the stored schema, where
-// newTableInfo ignores it once its native index has been dropped.
+// changeSchema applies the request to t. It does not remove a deleted index from the schema. The
+// caller drops the bucket's underlying index instead, and newTableInfo then ignores the schema's
+// entry.
 func (in *updateTableInput) changeSchema(t *tableInfo) error {
 	for _, existing := range t.KeyAttributes() {
 		hasOtherType := func(a table.Attribute) bool { return a.Name == existing.Name && a.Type != existing.Type }
@@ -123,13 +124,16 @@ func (r *request) updateTable(ctx context.Context, in *updateTableInput) (any, e
 	return object{"TableDescription": d}, err
 }
 
-// createIndex creates the native index for an index that has been added to the schema.
+// createIndex creates the Starling index that implements ix, which must already be in the table's
+// schema.
 func (r *request) createIndex(ctx context.Context, tableName string, ix table.Index) error {
 	if _, err := r.client.Indexes(tableName).Create(ctx, ix.Name, ix.Fields()); err != nil {
 		return err
 	}
-	// A concurrent schema change that did not see the native index omits ix. If that change has been
-	// stored, add ix again. Otherwise, this compare-and-set makes it start over.
+	// A concurrent request may have read the schema before the Starling index existed. Its copy
+	// then lacks ix (see newTableInfo), so write the schema once more. If that request has already
+	// stored its copy, this write adds ix back. If not, this write makes that request's
+	// compare-and-set fail, and it retries with the current schema.
 	_, err := r.alterSchema(ctx, tableName, func(t *tableInfo) error {
 		if t.Index(ix.Name) == nil {
 			t.Indexes = append(t.Indexes, ix)

@@ -41,8 +41,9 @@ func cancellationError(errs []error) error {
 	return e
 }
 
-// transactionError converts the error of a native transaction. A native conflict does not identify
-// the item, so it is reported for every action.
+// transactionError converts a Starling transaction conflict to a TransactionCanceledException, and
+// returns other errors unchanged. Starling does not report which item had the conflict, so the
+// exception lists the conflict for every action.
 func transactionError(err error, numActions int) error {
 	if hasType(err, transactionConflict) {
 		return cancellationError(slices.Repeat([]error{err}, numActions))
@@ -119,6 +120,8 @@ type transactWriteItem struct {
 	Delete, ConditionCheck *keyedAction
 }
 
+// keyedAction holds the parameters of a transaction action that identifies its item by key: Update,
+// Delete or ConditionCheck.
 type keyedAction struct {
 	writeParams
 	Key attr.Item `check:"required"`
@@ -190,7 +193,7 @@ func (r *request) transactWriteItems(ctx context.Context, in *transactWriteItems
 	meter := in.newMeter()
 	meter.transactional = true
 	for i, w := range writes {
-		if commit.Repeated { // DynamoDB charges a repeated transaction as a read
+		if commit.Repeated { // DynamoDB charges the retry of a committed transaction as a read
 			meter.addRead(w.table, nil, changes[i].before.Size(), true)
 		} else {
 			meter.addWrite(w.table, changes[i])
@@ -199,10 +202,12 @@ func (r *request) transactWriteItems(ctx context.Context, in *transactWriteItems
 	return meter.addTo(object{}), nil
 }
 
-// findEarlierCommit returns conflict only if the transaction's token has not committed. An SDK resends
-// a request whose response was lost, and reporting that request as canceled would invite a duplicate.
+// findEarlierCommit checks, after a conflict, whether an earlier request with the same idempotency
+// token has committed. If so, it reports success. If not, it returns the error conflict. An SDK
+// resends a request whose response was lost. If the resent request were reported as canceled, the
+// application might run the committed transaction a second time.
 func (r *request) findEarlierCommit(ctx context.Context, tx client.Transactions, conflict error) (*client.Commit, error) {
-	// The conflict may have used up the request's deadline.
+	// Use a new timeout, because retries after conflicts may have used up the request's deadline.
 	switch committed, err := tx.Committed(context.WithoutCancel(ctx), client.Timeout(r.node.Config.RequestTimeout)); {
 	case committed:
 		return &client.Commit{Repeated: true}, nil
@@ -215,8 +220,8 @@ func (r *request) findEarlierCommit(ctx context.Context, tx client.Transactions,
 	}
 }
 
-// planTransaction applies each write to its item in the snapshot, records the result in changes, and
-// returns the native actions that store the results.
+// planTransaction applies each write to its item in the snapshot, records the result in changes,
+// and returns the Starling transaction actions that store the results.
 func planTransaction(writes []*itemWrite, snapshot []*client.Result, changes []itemChange) ([]client.Action, error) {
 	var actions []client.Action
 	errs, size := make([]error, len(writes)), 0

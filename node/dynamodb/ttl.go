@@ -21,18 +21,21 @@ import (
 const (
 	// leaseBucket holds the lease of the node that deletes expired items. No table can have this name.
 	leaseBucket = "dynamodb:leases"
-	// ttlPollInterval is the interval at which a node looks for tables to sweep.
+	// ttlPollInterval is the interval at which a node looks for tables to sweep. A sweep scans a
+	// table and deletes its expired items.
 	ttlPollInterval = 2 * time.Second
-	// sweepRetryDelay is the pause after a failure.
+	// sweepRetryDelay is the pause after a failure to acquire the lease or to sweep a table.
 	sweepRetryDelay = 10 * time.Second
-	// sweepBatchItems is the number of items that a sweep reads from one table before it moves on.
+	// sweepBatchItems is the number of items that a sweep reads from one table before it moves to
+	// the next table.
 	sweepBatchItems = 1000
 	// sweepConcurrency limits the deletes in flight.
 	sweepConcurrency = 16
-	// sweepIdleFactor is the ratio of a sweep's pauses to its working time.
+	// sweepIdleFactor throttles the sweep: after each batch, it sleeps this many times as long as
+	// the batch took.
 	sweepIdleFactor = 4
-	// After a pass over a table, the next one waits for passIdleFactor times as long as the pass took,
-	// but at most for maxPassInterval.
+	// After a complete pass over a table, the next pass is delayed by passIdleFactor times the
+	// working time of the last one, but by at most maxPassInterval.
 	passIdleFactor  = 30
 	maxPassInterval = 10 * time.Minute
 )
@@ -88,8 +91,8 @@ func isExpired(v attr.Value, now time.Time) bool {
 
 var _ node.APIJob = (*api)(nil)
 
-// Run deletes expired items until ctx is canceled. A lease avoids duplicate work; correctness does not
-// depend on it, because every delete is conditional.
+// Run deletes expired items until ctx is canceled. A lease ensures that normally only one node does
+// this work. Correctness does not depend on the lease, because every delete is conditional.
 func (a *api) Run(ctx context.Context) {
 	ctx = a.node.InternalContext(ctx)
 	for workers.Sleep(ctx, ttlPollInterval) {
@@ -122,20 +125,23 @@ func (a *api) logSweepError(ctx context.Context, bucket string, err error) {
 	}
 }
 
-// sweepProgress is the state of the current pass over a table.
+// sweepProgress tracks one pass over a table in search of expired items.
 type sweepProgress struct {
 	resume    []byte        // the scan's resume token
 	elapsed   time.Duration // the time spent on the pass, excluding pauses
 	notBefore time.Time     // the earliest time at which to sweep the next batch
 }
 
-// randomScanStart returns the position at which a sweep starts on a new lease holder or after a failure.
-// With a fixed position, frequent restarts or one unavailable key range would starve the rest of the table.
+// randomScanStart returns a resume token for a random position in the table. The scan for expired
+// items starts there after this node acquires the TTL lease, and after a failure. With a fixed
+// start, frequent restarts or one unavailable key range could keep the scan from ever reaching the
+// rest of the table.
 func randomScanStart(t *tableInfo) []byte {
 	return kv.ScanTokenAt(t.bucket.ID, ring.Token(rand.Uint64()))
 }
 
-// sweepTables sweeps the tables round-robin until ctx is canceled or no table has TTL enabled.
+// sweepTables deletes expired items, one batch per table in round-robin order, until ctx is
+// canceled or no table has TTL enabled.
 func (a *api) sweepTables(ctx context.Context) {
 	var progress map[uint64]*sweepProgress // by bucket ID
 	for tables := a.tablesWithTTL(); len(tables) > 0 && ctx.Err() == nil; tables = a.tablesWithTTL() {
@@ -157,7 +163,8 @@ func (a *api) sweepTables(ctx context.Context) {
 	}
 }
 
-// advanceSweep sweeps the next batch of a table's items and then pauses.
+// advanceSweep scans the next batch of a table's items and deletes the expired ones. It then sleeps
+// to limit the load.
 func (a *api) advanceSweep(ctx context.Context, t *tableInfo, p *sweepProgress) {
 	start, numItems := time.Now(), 0
 	for native, err := range a.client.Scan(ctx, t.Name, client.ScanOptions{Resume: p.resume, Limit: sweepBatchItems}) {
@@ -183,7 +190,7 @@ func (a *api) advanceSweep(ctx context.Context, t *tableInfo, p *sweepProgress) 
 // written since.
 func (a *api) deleteExpired(ctx context.Context, tableName string, items []client.Item) error {
 	t, now := a.localTable(tableName), time.Now()
-	if t == nil || t.TTLAttribute == "" { // the table was changed during the scan
+	if t == nil || t.TTLAttribute == "" { // the table was deleted, or TTL disabled, during the scan
 		return nil
 	}
 	expired := slices.DeleteFunc(items, func(stored client.Item) bool {

@@ -24,9 +24,10 @@ type itemWrite struct {
 	target
 	kind writeKind
 	// item is the new item of a put, and holds only the key attributes otherwise.
-	item                attr.Item
-	condition           *expr.Condition
-	update              *expr.Update
+	item      attr.Item
+	condition *expr.Condition
+	update    *expr.Update
+	// returnItemOnFailure includes the existing item in the error if the condition is not met.
 	returnItemOnFailure bool
 }
 
@@ -124,8 +125,10 @@ func (r *request) parseWrite(ctx context.Context, in writeSpec, stats writeStats
 	return w, r.authorizeWrite(ctx, w)
 }
 
-// authorizeWrite checks the caller's permission ahead of the native call. A batch must be rejected
-// before any part is written, and a queued write may be merged into a native call of another kind.
+// authorizeWrite checks the user's permission for w in advance. The node's own check at the time of
+// the write is not enough, for two reasons. A batch must be rejected before any part of it is
+// written. Also, [writeQueues] can combine a delete and a later put into one put, or vice versa,
+// and the node then checks only the combined write.
 func (r *request) authorizeWrite(ctx context.Context, w *itemWrite) error {
 	key := &pb.ItemKey{PartitionKey: w.key.Partition}
 	switch w.kind {
@@ -139,7 +142,8 @@ func (r *request) authorizeWrite(ctx context.Context, w *itemWrite) error {
 
 // store writes item, or deletes the target if item is nil.
 func (a *api) store(ctx context.Context, t target, item attr.Item, opts ...client.CallOption) (err error) {
-	// Native calls identify a bucket by name, and a new table with that name may have other key attributes.
+	// The calls below identify the bucket only by name. Check that the table has not been deleted
+	// and recreated, because the new table may have different key attributes.
 	if b, ok := a.node.Metadata().Bucket(t.table.Name); !ok || b.ID != t.table.bucket.ID {
 		return errorf(resourceNotFound, "table %s was deleted during the request", t.table.Name)
 	}

@@ -53,7 +53,7 @@ func (s *Substitutions) UnmarshalJSON(data []byte) error {
 // rules as Item.Size.
 type decoder struct {
 	scanner
-	budget      int   // remaining bytes
+	budget      int   // the unused part of the size budget
 	errExceeded error // reported when the budget is exceeded
 }
 
@@ -61,6 +61,7 @@ func newDecoder(data []byte, budget int, errExceeded error) *decoder {
 	return &decoder{scanner{data: data}, budget, errExceeded}
 }
 
+// charge deducts size bytes from the size budget, and records an error if the budget is exceeded.
 func (d *decoder) charge(size int) {
 	if d.budget -= size; d.budget < 0 {
 		d.check(d.errExceeded)
@@ -107,7 +108,7 @@ func (d *decoder) value(level int) (v Value) {
 		t := d.dataType()
 		d.expect(":")
 		if d.accept("null") {
-			continue // Some serializers write the unused types as null.
+			continue // Some serializers write unused types as null: {"S":"a","N":null}.
 		}
 		repeated := !v.Missing()
 		if v = d.contents(t, level); repeated {
@@ -131,6 +132,7 @@ func (d *decoder) dataType() Type {
 	return ""
 }
 
+// contents reads the part of a value that follows the type name, such as "abc" in {"S":"abc"}.
 func (d *decoder) contents(t Type, level int) Value {
 	v := Value{Type: t}
 	switch t {
@@ -158,8 +160,8 @@ func (d *decoder) contents(t Type, level int) Value {
 	return v
 }
 
-// doubleIfFull grows a full slice. On its own, append grows large slices by only a quarter, and
-// allocates five times their final size in total.
+// doubleIfFull doubles the capacity of s if s is full. On its own, append grows large slices by
+// only a quarter, and allocates five times their final size in total.
 func doubleIfFull[E any](s []E) []E {
 	if len(s) < cap(s) {
 		return s
@@ -172,7 +174,8 @@ func (d *decoder) set(t Type) Value {
 	hasEmpty := false
 	for more := d.first("[", "]"); more; more = d.next("]") {
 		text := d.text(t.Element())
-		// Empty elements have size zero, so the budget does not limit their number.
+		// Reject a second empty string now instead of waiting for newSet. Empty strings have size
+		// zero, so the size limit would not stop them from filling memory.
 		if text == "" && hasEmpty {
 			d.check(errDuplicateElement)
 		}
@@ -187,7 +190,7 @@ func (d *decoder) set(t Type) Value {
 	return set
 }
 
-// text reads the contents of an S, N or B.
+// text reads the contents of a string, number or binary value, in the form that Value.Text holds.
 func (d *decoder) text(t Type) (text string) {
 	switch raw := d.quoted(); t {
 	case Number:

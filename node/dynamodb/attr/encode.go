@@ -10,7 +10,7 @@ import (
 // and strings have only the escapes that JSON requires. A nil item encodes as {}. The caller owns
 // the result.
 func (item Item) Encode() []byte {
-	const syntaxBytes = 24 // estimated, per attribute
+	const syntaxBytes = 24 // estimated JSON punctuation and type name per attribute
 	return appendItem(make([]byte, 0, item.Size()+syntaxBytes*len(item)+len("{}")), item)
 }
 

@@ -10,7 +10,8 @@ import (
 const (
 	// MaxItemBytes is the maximum size of an item, as computed by [Item.Size].
 	MaxItemBytes = 400 << 10
-	// MaxSubstitutionBytes is the maximum total size of a request's placeholders and their values.
+	// MaxSubstitutionBytes is the maximum total size of a request's expression placeholders (such
+	// as #name and :value) and their definitions.
 	MaxSubstitutionBytes = 2 << 20
 	// MaxDepth is the maximum nesting level of a value. A top-level attribute is at level 1.
 	MaxDepth = 32
@@ -64,8 +65,8 @@ func (v Value) Size() int {
 	return size
 }
 
-// textSize returns the size of an S, N or B. A number takes one byte, and another for each pair
-// of significant digits.
+// textSize returns the size of a string, number or binary value, as DynamoDB counts it. A number
+// takes one byte, and another for each pair of significant digits.
 func textSize(t Type, text string) int {
 	if t != Number {
 		return len(text)

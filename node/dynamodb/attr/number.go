@@ -9,14 +9,14 @@ import (
 	"strings"
 )
 
-// Limits of a number. The exponents are those of the first significant digit.
+// DynamoDB's limits on numbers. The exponents refer to scientific notation, as in 1.5E+125.
 const (
 	maxDigits   = 38
 	minExponent = -130
 	maxExponent = 125
 )
 
-// The first byte of a number key.
+// The sign byte that starts a number's order-preserving key encoding; see decimal.key.
 const (
 	keyNegative = 1
 	keyZero     = 2
@@ -44,7 +44,8 @@ func ParseNumber(text string) (Value, error) {
 	var err error
 	if i := strings.IndexAny(text, "eE"); i >= 0 {
 		mantissa = text[:i]
-		// 31 bits leave room for the addition below on 32-bit platforms.
+		// Limit the exponent to 31 bits, so that adding it to d.exponent cannot overflow a 32-bit
+		// int.
 		exponent, err = strconv.ParseInt(text[i+1:], 10, 31)
 	}
 	_, unsigned := cutSign(mantissa)
@@ -139,8 +140,9 @@ func (d decimal) scaled(scale int) *big.Int {
 	return n
 }
 
-// key returns the sign, the biased exponent, the digits and a zero terminator. In a negative
-// number all bytes after the sign are inverted, so the terminator sorts -1 after -1.5.
+// key encodes d so that byte order equals numeric order. The encoding consists of a sign byte, the
+// biased exponent, the digits and a zero terminator. For a negative number, all bytes after the
+// sign are inverted. The terminator then becomes 0xff, which makes -1 sort after -1.5.
 func (d decimal) key() []byte {
 	if d.digits == "" {
 		return []byte{keyZero}

@@ -29,8 +29,9 @@ var needsEscape = func() (table [256]bool) {
 	return table
 }()
 
-// scanner reads JSON tokens. Unlike encoding/json, it rejects invalid UTF-8 and unpaired
-// surrogates instead of replacing them. The first error is sticky and skips the remaining input.
+// scanner reads JSON tokens. Unlike encoding/json, it rejects invalid UTF-8 and unpaired surrogates
+// instead of replacing them. After the first error, it keeps that error and skips the remaining
+// input.
 type scanner struct {
 	data    []byte
 	offset  int
@@ -45,6 +46,7 @@ func (s *scanner) check(err error) {
 	}
 }
 
+// malformed records an ErrMalformed at the current offset, unless there already is an error.
 func (s *scanner) malformed(problem string) {
 	if s.err == nil {
 		s.check(fmt.Errorf("%w: %s at offset %d", ErrMalformed, problem, s.offset))
@@ -81,13 +83,14 @@ func (s *scanner) expect(token string) {
 	}
 }
 
-// first consumes the start of an array or object and reports whether an element follows.
+// beginElements consumes the start of an array or object and reports whether an element follows.
 func (s *scanner) first(opening, closing string) bool {
 	s.expect(opening)
 	return s.err == nil && !s.accept(closing)
 }
 
-// next consumes the token after an element and reports whether another element follows.
+// nextElement consumes the comma or closing bracket after an element and reports whether another
+// element follows.
 func (s *scanner) next(closing string) bool {
 	if s.accept(",") {
 		return true
@@ -114,7 +117,7 @@ func (s *scanner) boolean() bool {
 	return false
 }
 
-// quoted reads and unescapes a string. The result is valid until the next call.
+// readString reads and unescapes a string. The result is valid until the next call.
 func (s *scanner) quoted() []byte {
 	if !s.accept(`"`) {
 		s.malformed("expected a string")

@@ -47,8 +47,8 @@ func Union(a, b Value) Value {
 	return Value{Type: a.Type, Set: append(append(merged, left...), right...)}
 }
 
-// Difference returns the elements of the set a that are not in the set b. Sets cannot be empty,
-// so the result is the missing value if no element remains.
+// Difference returns the elements of the set a that are not in the set b. Sets cannot be empty, so
+// the result is the zero Value (a missing attribute) if no element remains.
 func Difference(a, b Value) Value {
 	remaining := slices.DeleteFunc(slices.Clone(a.Set), func(text string) bool {
 		return b.HasElement(Value{Type: a.Type.Element(), Text: text})
@@ -60,7 +60,7 @@ func Difference(a, b Value) Value {
 }
 
 // SetOf returns the set of the distinct elements. There must be at least one element, and all must
-// have the same ordered type.
+// have the same type: String, Number or Binary.
 func SetOf(elements []Value) Value {
 	texts := make([]string, len(elements))
 	for i, element := range elements {

@@ -33,7 +33,8 @@ var allTypes = []Type{String, Number, Binary, Bool, Null, Map, List, StringSet, 
 // Valid reports whether t is one of the ten data types.
 func (t Type) Valid() bool { return slices.Contains(allTypes, t) }
 
-// Ordered reports whether t is S, N or B, the types that can be sorted and used as keys.
+// Ordered reports whether t is String, Number or Binary, the types that can be sorted and used as
+// keys.
 func (t Type) Ordered() bool { return t == String || t == Number || t == Binary }
 
 // Element returns the element type of a set type, and "" for other types.
@@ -49,7 +50,7 @@ func (t Type) Element() Type {
 	return ""
 }
 
-// compare orders the texts of two values of type t.
+// compare orders the Text fields of two values of type t.
 func (t Type) compare(a, b string) int {
 	if t == Number {
 		return compareNumbers(a, b)
@@ -60,12 +61,17 @@ func (t Type) compare(a, b string) int {
 // Value is an attribute value. Values share their slices and maps, so callers must not modify
 // them. The zero Value represents a missing attribute.
 type Value struct {
+	// Type determines which of the fields below holds the contents.
 	Type Type
-	Text string   // S: UTF-8 text; N: normalized by ParseNumber; B: raw bytes
-	Bool bool     // BOOL
-	Set  []string // SS, NS, BS: distinct elements in the form of Text, in the order of Compare
-	List []Value  // L
-	Map  Item     // M
+	// Text holds a String as UTF-8, a Number as normalized by [ParseNumber], or a Binary as raw
+	// bytes.
+	Text string
+	Bool bool
+	// Set holds the distinct elements of a StringSet, NumberSet or BinarySet, in ascending order.
+	// Each element has the same representation as Text.
+	Set  []string
+	List []Value
+	Map  Item
 }
 
 // Item maps attribute names to values.
@@ -91,8 +97,9 @@ func Equal(a, b Value) bool {
 	return a.Text == b.Text && slices.Equal(a.Set, b.Set)
 }
 
-// Compare returns -1, 0 or +1 if a is less than, equal to or greater than b. It compares numbers
-// by value, and strings and binaries bytewise. ok is false unless both have the same ordered type.
+// Compare returns -1, 0 or +1 if a is less than, equal to or greater than b. It compares numbers by
+// value, and strings and binaries bytewise. ok is false unless both have the same type, and it is
+// one of those three.
 func Compare(a, b Value) (order int, ok bool) {
 	if a.Type != b.Type || !a.Type.Ordered() {
 		return 0, false
@@ -100,8 +107,8 @@ func Compare(a, b Value) (order int, ok bool) {
 	return a.Type.compare(a.Text, b.Text), true
 }
 
-// KeyBytes encodes an S, N or B so that byte order equals the order of [Compare]. It returns nil
-// for other types. The caller owns the result.
+// KeyBytes encodes a string, number or binary value so that byte order equals the order of
+// [Compare]. It returns nil for other types. The caller owns the result.
 func (v Value) KeyBytes() []byte {
 	switch v.Type {
 	case String, Binary:

@@ -30,7 +30,8 @@ func (p *Parser) Condition(param string, text *string) *Condition {
 // missing attribute or between different types are false, except for <>, which is true.
 func (c *Condition) Matches(item attr.Item) bool { return c == nil || c.root.matches(item) }
 
-// Attributes returns the sorted, distinct top-level names that the condition reads.
+// Attributes returns the sorted, distinct names of the top-level attributes that the condition
+// reads.
 func (c *Condition) Attributes() []string {
 	if c == nil {
 		return nil
@@ -76,7 +77,8 @@ func (n *node) matches(item attr.Item) bool {
 	return compare(n.op, first, n.args[1].operand(item))
 }
 
-// operand evaluates a path, a constant or a call of size. The result may be missing.
+// operand evaluates an attribute path, a constant or a call of size() against item. It returns the
+// zero Value if the attribute does not exist.
 func (n *node) operand(item attr.Item) attr.Value {
 	switch {
 	case n.path != nil:
@@ -129,8 +131,8 @@ func contains(whole, part attr.Value) bool {
 	return whole.HasElement(part)
 }
 
-// sizeOf implements size, and returns the missing value for types without a size. DynamoDB
-// measures strings in UTF-16 code units.
+// sizeOf implements the size() function. It returns the zero Value for types without a size.
+// DynamoDB measures strings in UTF-16 code units.
 func sizeOf(v attr.Value) attr.Value {
 	size := 0
 	switch v.Type {

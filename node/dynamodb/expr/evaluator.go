@@ -8,16 +8,19 @@ import (
 	"github.com/starling-db/starling/node/dynamodb/attr"
 )
 
-// evaluator applies an update in one pass over its path tree. It copies each list and map on the
-// updated paths once, and shares all other values with the old item.
+// evaluator applies an update in one pass over the attribute paths that it changes (see
+// [pathTree]). It copies each list and map on the updated paths once, and shares all other values
+// with the old item.
 type evaluator struct {
 	old attr.Item
-	// budget is the item size limit minus the size of the values written so far. The paths are
-	// disjoint, so all those values end up in the item, and an overrun can stop the update early.
+	// remainingBytes is the item size limit minus the size of the values written so far. An update
+	// never writes to overlapping paths, so all those values end up in the item. If remainingBytes
+	// becomes negative, the item is certain to be too large, and the update fails early.
 	budget int
 }
 
-// update returns the replacement for current, or the missing value to remove it.
+// update applies the actions in subtree t to current, the existing value at t's path. It returns
+// the new value, or the zero Value if current must be removed.
 func (e *evaluator) update(t *pathTree, current attr.Value) (v attr.Value, err error) {
 	v.Type = t.container
 	switch {
@@ -54,8 +57,9 @@ func (e *evaluator) updateMap(t *pathTree, current attr.Item) (attr.Item, error)
 	return updated, nil
 }
 
-// updateList appends the values for indexes past the end, in index order. It closes the gaps of
-// removed elements last, so that every index refers to the old list.
+// updateList applies the actions in t to a copy of a list. Values assigned to indexes past the end
+// are appended, in index order. Removed elements leave gaps that are closed only at the end, so
+// that every index refers to the old list.
 func (e *evaluator) updateList(t *pathTree, current attr.Value) ([]attr.Value, error) {
 	updated := append(make([]attr.Value, 0, len(current.List)+len(t.children)), current.List...)
 	for _, child := range t.children {
@@ -71,7 +75,7 @@ func (e *evaluator) updateList(t *pathTree, current attr.Value) ([]attr.Value, e
 	return slices.DeleteFunc(updated, attr.Value.Missing), nil
 }
 
-// perform applies an action to the current value at its path.
+// applyAction returns the result of a SET, REMOVE, ADD or DELETE action on the value current.
 func (e *evaluator) perform(action *node, current attr.Value) (attr.Value, error) {
 	switch action.op {
 	case opSet:
@@ -89,14 +93,15 @@ func (e *evaluator) perform(action *node, current attr.Value) (attr.Value, error
 		return operand, nil
 	case operand.Type == attr.Number:
 		return attr.Add(current, operand)
-	case operand.Type == attr.List: // only in AttributeUpdates
+	case operand.Type == attr.List: // only the legacy AttributeUpdates parameter can ADD to a list
 		return e.concatenate([]*node{newConstant(current), action.args[0]})
 	default:
 		return attr.Union(current, operand), nil
 	}
 }
 
-// evaluate returns the value of n, which must exist and be a valid operand of parent.
+// evaluate computes the value of n, an operand of the operator parent. It fails if n refers to a
+// missing attribute, or if parent does not accept the value's type.
 func (e *evaluator) evaluate(n *node, parent Operator) (v attr.Value, err error) {
 	switch n = e.resolveDefaults(n); n.op {
 	case opPlus, opMinus:
@@ -114,7 +119,8 @@ func (e *evaluator) evaluate(n *node, parent Operator) (v attr.Value, err error)
 	return v, signatures[parent].types.check(parent, v.Type)
 }
 
-// resolveDefaults replaces a call of if_not_exists with the operand that it selects.
+// resolveIfNotExists reduces if_not_exists(path, fallback) to path if that attribute exists in the
+// old item, and to fallback otherwise. It returns other nodes unchanged.
 func (e *evaluator) resolveDefaults(n *node) *node {
 	for n.op == opIfNotExists {
 		if !n.args[0].operand(e.old).Missing() {

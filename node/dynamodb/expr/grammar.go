@@ -22,11 +22,12 @@ import (
 // A parenthesis can open either a condition or an operand. To avoid backtracking, the grammar does
 // not distinguish them; node.validate does.
 
-// maxNesting bounds recursion. No valid expression exceeds it, because each operator accounts for
-// at most two levels of parentheses.
+// maxNesting limits the depth of parentheses, and thus the parser's recursion. No valid expression
+// exceeds it, because each operator accounts for at most two levels of parentheses.
 const maxNesting = 2*maxOperators + 1
 
-// operation returns a validated node, and counts it toward the operator limit.
+// operation builds and validates the syntax tree node that applies op to args. It records an error
+// if the expression exceeds maxOperators.
 func (r *reader) operation(op Operator, args ...*node) *node {
 	if r.operators++; r.operators > maxOperators {
 		r.failf("the expression has more than %d operators and functions", maxOperators)
@@ -85,7 +86,7 @@ func (r *reader) comparison() *node {
 
 func (r *reader) sum() *node { return r.infix(r.primary(), opPlus, opMinus) }
 
-// infix parses one of the operators and its right operand. It returns left if none follows.
+// parseInfix parses one of the operators and its right operand. It returns left if none follows.
 func (r *reader) infix(left *node, operators ...Operator) *node {
 	for _, op := range operators {
 		if r.accept(string(op)) {
@@ -163,7 +164,8 @@ func (r *reader) constant() *node {
 	return newConstant(substitute(r, valuesParam, r.values))
 }
 
-// substitute consumes a placeholder, marks it as used and returns its definition.
+// substitute consumes a placeholder such as #name or :value, marks it as used and returns its
+// definition.
 func substitute[V any](r *reader, param string, substitutions map[string]V) V {
 	placeholder := r.next()
 	definition, ok := substitutions[placeholder]

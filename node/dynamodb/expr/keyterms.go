@@ -8,14 +8,16 @@ import (
 	"github.com/starling-db/starling/node/dynamodb/attr"
 )
 
-// KeyTerm compares a top-level attribute, which is the left operand, with constants.
+// KeyTerm is one comparison in the key condition of a Query, such as "price < :max". Its left
+// operand is the top-level attribute Name, and its other operands are constants.
 type KeyTerm struct {
 	Name   string
 	Op     Operator
 	Values []attr.Value // the inclusive bounds of Between, or the only value of other operators
 }
 
-// mirrored maps a comparator to its equivalent for swapped operands.
+// mirroredComparators maps each comparator to its equivalent for swapped operands. For example, a <
+// b is equivalent to b > a.
 var mirrored = map[Operator]Operator{
 	Equal: Equal, Less: Greater, LessOrEqual: GreaterOrEqual, Greater: Less, GreaterOrEqual: LessOrEqual,
 }

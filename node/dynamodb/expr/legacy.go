@@ -16,18 +16,21 @@ type AttributeUpdate struct {
 	Value  attr.Value // optional for DELETE
 }
 
-// LegacyExpected translates the Expected parameter. operator is ConditionalOperator, or "".
+// LegacyExpected converts Expected, the predecessor of ConditionExpression, to a Condition.
+// operator is the request's ConditionalOperator (AND or OR), or "" if it has none.
 func (p *Parser) LegacyExpected(m map[string]Expected, operator string) *Condition {
 	return joinLegacy(p, "Expected", m, operator)
 }
 
 // LegacyConditions translates the parameter named param: KeyConditions, QueryFilter or ScanFilter.
-// operator is ConditionalOperator, or "". It does not apply to KeyConditions.
+// operator is the request's ConditionalOperator (AND or OR), or "" if it has none. It is ignored
+// for KeyConditions.
 func (p *Parser) LegacyConditions(param string, m map[string]Comparison, operator string) *Condition {
 	if param == keyConditionsParam {
 		operator = ""
 	}
-	// A filter runs for every item of a page, so it needs the same bound as an expression.
+	// A filter runs for every item that a Query or Scan reads, so limit its cost as for an
+	// expression.
 	if len(m) > maxOperators {
 		p.param = param
 		p.failf("there are %d conditions, the limit is %d", len(m), maxOperators)
@@ -72,6 +75,7 @@ func (p *Parser) LegacyProjection(attributesToGet []string) *Projection {
 	return unlessFailed(p, projection)
 }
 
+// beginLegacy starts parsing param, one of the request parameters that predate expressions.
 func (p *Parser) beginLegacy(param string) {
 	p.param = param
 	p.legacyParams = append(p.legacyParams, param)
@@ -82,7 +86,8 @@ func (p *Parser) beginLegacy(param string) {
 // translating the entry. It reports whether the parser can continue.
 func (p *Parser) checkEntry(name string, err error) bool {
 	p.check(attr.ValidateName(name))
-	// This limit bounds the tree's memory, and still lets a request name all attributes of an item.
+	// This limit bounds the memory of the parsed parameter, but still lets a request name all
+	// attributes of an item.
 	if p.legacyNameBytes += len(name); p.legacyNameBytes > attr.MaxItemBytes {
 		p.failf("the attribute names have more than %d bytes in total", attr.MaxItemBytes)
 	}
@@ -92,12 +97,14 @@ func (p *Parser) checkEntry(name string, err error) bool {
 	return p.err == nil
 }
 
-// legacyCondition is an Expected or a Comparison.
+// legacyCondition is a condition on one attribute in the format that predates expressions: an
+// [Expected] or a [Comparison].
 type legacyCondition interface {
 	translate(attribute *node) (*node, error)
 }
 
-// joinLegacy combines the entries of m with a ConditionalOperator. It returns nil if m is empty.
+// joinLegacy combines the per-attribute conditions in m with operator, which is AND (the default)
+// or OR. It returns nil if m is empty.
 func joinLegacy[C legacyCondition](p *Parser, param string, m map[string]C, operator string) *Condition {
 	if m == nil && operator == "" {
 		return nil
@@ -123,7 +130,8 @@ func joinLegacy[C legacyCondition](p *Parser, param string, m map[string]C, oper
 	return &Condition{root}
 }
 
-// Unlike ADD in an expression, the legacy action also appends to lists.
+// legacyAddableTypes lists the operand types of the ADD action in AttributeUpdates. Unlike ADD in
+// an update expression, that action can also append to a list.
 var legacyAddableTypes = slices.Concat(addableTypes, typeSet{attr.List})
 
 func (u AttributeUpdate) translate() (*node, error) {

@@ -77,7 +77,8 @@ func (c Comparison) translate(attribute *node) (*node, error) {
 	}
 	n := newOperation(comparisonOperators[c.ComparisonOperator].op, attribute)
 	if n.op == opIn {
-		// The list has no length limit, so a set lookup replaces the linear search.
+		// Rewrite IN as contains(set, attribute), which uses binary search. A linear search could
+		// be slow, because AttributeValueList has no length limit.
 		return newOperation(opContains, newConstant(attr.SetOf(c.AttributeValueList)), attribute), nil
 	}
 	for _, v := range c.AttributeValueList {

@@ -16,11 +16,11 @@ type reader struct {
 	token     string // the next token; empty at the end
 	rest      string // the text after token
 	inUpdate  bool   // whether the text is an update expression
-	operators int    // operators and functions so far
-	nesting   int    // open parentheses
+	operators int    // number of operators and function calls parsed so far
+	nesting   int    // number of parentheses that are currently open
 }
 
-// read starts to parse the expression in the given request parameter.
+// newReader returns a reader for text, the expression in the request parameter named param.
 func (p *Parser) read(param, text string) *reader {
 	p.param = param
 	p.expressionParams = append(p.expressionParams, param)

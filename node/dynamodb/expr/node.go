@@ -45,7 +45,8 @@ const (
 	opDelete Operator = "DELETE"
 )
 
-// functions maps each function to whether it belongs in updates (true) or conditions (false).
+// isUpdateFunction has an entry for every built-in function. The entry is true if the function is
+// allowed only in update expressions, and false if it is allowed only in conditions.
 var functions = map[Operator]bool{
 	opExists: false, opNotExists: false, opHasType: false, BeginsWith: false, opContains: false,
 	opSize: false, opIfNotExists: true, opListAppend: true,
@@ -73,8 +74,8 @@ var (
 	orderedTypes = slices.Concat(textTypes, numberType)
 	scalarTypes  = slices.Concat(orderedTypes, typeSet{attr.Bool, attr.Null})
 	setTypes     = typeSet{attr.StringSet, attr.NumberSet, attr.BinarySet}
-	addableTypes = slices.Concat(numberType, setTypes)
-	sizedTypes   = slices.Concat(textTypes, setTypes, typeSet{attr.List, attr.Map})
+	addableTypes = slices.Concat(numberType, setTypes)                              // operands of the ADD action
+	sizedTypes   = slices.Concat(textTypes, setTypes, typeSet{attr.List, attr.Map}) // operands of size()
 )
 
 // check returns an error if t is known (not empty) and is not an allowed operand type of op.
@@ -89,7 +90,7 @@ func (allowed typeSet) check(op Operator, t attr.Type) error {
 type signature struct {
 	arity     int       // the number of operands; 0 if the grammar enforces it
 	types     typeSet   // the allowed operand types
-	pathFirst bool      // the first operand must be a document path
+	pathFirst bool      // the first operand must be an attribute path, such as a.b[2]
 	logical   bool      // the operands are conditions, not values
 	condition bool      // the result is a condition, not a value
 	result    attr.Type // the type of the resulting value, if it is fixed

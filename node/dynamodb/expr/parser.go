@@ -35,14 +35,14 @@ const (
 // Each method returns nil if its parameter is absent (nil) or an error has occurred. The caller
 // must check [Parser.Finish] before it uses any result, because a nil condition matches every item.
 type Parser struct {
-	names            map[string]string
-	values           map[string]attr.Value
-	used             map[string]bool // placeholders that an expression has referenced
-	expressionParams []string        // expression parameters seen so far
-	legacyParams     []string        // legacy parameters seen so far
-	legacyNameBytes  int             // total length of the names in the current legacy parameter
-	param            string          // the current parameter, for error messages
-	err              error           // the first error
+	names            map[string]string     // attribute names by placeholder, such as "#n"
+	values           map[string]attr.Value // values by placeholder, such as ":v"
+	used             map[string]bool       // placeholders that an expression has referenced
+	expressionParams []string              // names of the expression parameters parsed so far
+	legacyParams     []string              // names of the legacy parameters (such as Expected) parsed so far
+	legacyNameBytes  int                   // bytes of attribute names in the current legacy parameter
+	param            string                // the current parameter, for error messages
+	err              error                 // the first error
 }
 
 // NewParser returns a parser for a request with the given ExpressionAttributeNames and
@@ -73,6 +73,7 @@ func (p *Parser) failf(format string, args ...any) {
 	}
 }
 
+// check records err like failf, unless err is nil.
 func (p *Parser) check(err error) {
 	if err != nil {
 		p.failf("%w", err)
@@ -138,8 +139,9 @@ func checkUsed[V any](param string, substitutions map[string]V, used map[string]
 	return nil
 }
 
-// checkMixed rejects legacy parameters in a request with expressions. DynamoDB makes an exception
-// for KeyConditions, which client libraries combine with filter and projection expressions.
+// checkMixed rejects a request that has both expressions and legacy parameters, such as Expected.
+// DynamoDB makes an exception for KeyConditions, which client libraries combine with filter and
+// projection expressions.
 func (p *Parser) checkMixed() error {
 	for _, legacy := range p.legacyParams {
 		for _, expression := range p.expressionParams {

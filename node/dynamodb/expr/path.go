@@ -9,13 +9,14 @@ import (
 	"github.com/starling-db/starling/node/dynamodb/attr"
 )
 
-// step selects a map entry by name or, if name is empty, a list element by index.
+// pathStep is one component of an attribute path such as a.b[2]. It selects a map entry by name or,
+// if name is empty, a list element by index.
 type step struct {
 	name  string
 	index int
 }
 
-// container returns the type of value that the step applies to.
+// container returns the type of value from which s can select: List for an index, Map for a name.
 func (s step) container() attr.Type {
 	if s.name == "" {
 		return attr.List
@@ -23,7 +24,7 @@ func (s step) container() attr.Type {
 	return attr.Map
 }
 
-// lookup returns the selected child of parent, which may be missing.
+// lookup returns the selected child of parent, or the zero Value if there is none.
 func (s step) lookup(parent attr.Value) attr.Value {
 	if s.name != "" {
 		return parent.Map[s.name]
@@ -37,7 +38,7 @@ func (s step) lookup(parent attr.Value) attr.Value {
 // path is a document path such as a.b[2]. Its first step is the name of a top-level attribute.
 type path []step
 
-// lookup returns the value at the path, which may be missing.
+// lookup returns the value at the path, or the zero Value if there is none.
 func (p path) lookup(item attr.Item) attr.Value {
 	v := item[p[0].name]
 	for _, s := range p[1:] {
@@ -61,16 +62,16 @@ func (p path) String() string {
 
 // pathTree is a trie of the paths of a projection or an update. Paths end only at leaves.
 type pathTree struct {
-	step      step        // leads from the parent to this node
+	step      step        // the map key or list index that leads from the parent to this node
 	path      path        // the first path inserted through this node, for error messages
-	container attr.Type   // the type that all children's steps apply to; empty in a leaf
+	container attr.Type   // Map if the children are map keys, List if they are indexes; "" in a leaf
 	children  []*pathTree // sorted by step
-	action    *node       // set in the leaves of an update
+	action    *node       // the SET, REMOVE, ADD or DELETE action; set only in the leaves of an update
 }
 
 func (t *pathTree) isLeaf() bool { return t.container == "" }
 
-// find returns the position that the child for s has or would have.
+// find returns the index in t.children of the child for s, or the index at which to insert it.
 func (t *pathTree) find(s step) (position int, found bool) {
 	return slices.BinarySearchFunc(t.children, s, func(child *pathTree, s step) int {
 		return cmp.Or(strings.Compare(child.step.name, s.name), cmp.Compare(child.step.index, s.index))

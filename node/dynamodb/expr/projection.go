@@ -39,7 +39,7 @@ func (p *Projection) Apply(item attr.Item) attr.Item {
 	return attr.Item{}
 }
 
-// project returns the parts of v that the tree selects, or the missing value if there are none.
+// project returns the parts of v that the tree selects, or the zero Value if there are none.
 func (t *pathTree) project(v attr.Value) attr.Value {
 	if t.isLeaf() {
 		return v
@@ -56,8 +56,9 @@ func (t *pathTree) project(v attr.Value) attr.Value {
 	return selected
 }
 
-// projectMap iterates over the item rather than the tree, because AttributesToGet has no length
-// limit and a scan projects many items.
+// projectMap returns the parts of item that t selects, or nil if there are none. It iterates over
+// the item rather than the tree. AttributesToGet can list far more names than an item has, and a
+// scan would otherwise visit all of them for every item.
 func (t *pathTree) projectMap(item attr.Item) (selected attr.Item) {
 	for name, v := range item {
 		i, found := t.find(step{name: name})

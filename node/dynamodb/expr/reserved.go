@@ -5,8 +5,9 @@ import (
 	"strings"
 )
 
-// isReserved reports whether an attribute name needs a placeholder. REMOVE is not in DynamoDB's
-// list of reserved words, but it is a keyword of the grammar.
+// isReserved reports whether name is a reserved word, which an expression can use as an attribute
+// name only through a #placeholder. REMOVE is not in DynamoDB's list of reserved words, but it is a
+// keyword of the grammar.
 func isReserved(name string) bool {
 	name = strings.ToUpper(name)
 	_, found := slices.BinarySearch(reservedWords, name)

@@ -8,7 +8,9 @@ import (
 
 // Update is a set of actions on disjoint parts of an item. A nil Update changes nothing.
 type Update struct {
-	paths            pathTree
+	paths pathTree
+	// legacyDeleteOnly is set if the update comes from the legacy AttributeUpdates parameter and
+	// all its actions are DELETE. Such an update does not create a missing item.
 	legacyDeleteOnly bool
 }
 
@@ -45,7 +47,8 @@ func (r *reader) clauseKeyword() Operator {
 	return ""
 }
 
-// action parses the part of an action that follows its path.
+// parseAction parses the part of an update action that follows the attribute path, such as "= :v"
+// in "SET a = :v".
 func (r *reader) action(clause Operator) *node {
 	switch clause {
 	case opSet:
@@ -59,7 +62,7 @@ func (r *reader) action(clause Operator) *node {
 	return action
 }
 
-// Attributes returns the sorted top-level names that the update writes.
+// Attributes returns the sorted names of the top-level attributes that the update writes.
 func (u *Update) Attributes() []string {
 	if u == nil {
 		return nil
@@ -67,8 +70,8 @@ func (u *Update) Attributes() []string {
 	return u.paths.names()
 }
 
-// CreatesItem reports whether the update creates an absent item. It is false only for
-// AttributeUpdates whose actions are all DELETE.
+// CreatesItem reports whether the update creates the item if it does not exist. It is false only
+// for a legacy AttributeUpdates parameter whose actions are all DELETE.
 func (u *Update) CreatesItem() bool { return u == nil || !u.legacyDeleteOnly }
 
 // Apply returns the updated item, which passes [attr.Item.Validate] and shares values with old.

@@ -33,7 +33,8 @@ func canonicalRequest(r *http.Request, signedHeaders string) ([]byte, error) {
 	return fmt.Appendf(out, "\n%s\n", signedHeaders), nil
 }
 
-// headerValues returns the values of a header, including one that net/http keeps in a field of r.
+// headerValues returns the values of a request header. It also handles headers such as Host, which
+// net/http keeps in separate fields of r.
 func headerValues(r *http.Request, name string) []string {
 	switch {
 	case name == "host":
@@ -64,7 +65,8 @@ func canonicalQuery(raw string) (string, error) {
 	var pairs []string
 	for name, values := range params {
 		for _, value := range values {
-			// Unlike '=', NUL sorts before every character of an escaped name.
+			// Join with NUL for sorting, and replace it with '=' afterward. Unlike '=', NUL sorts
+			// before every character of an escaped name, so the name "a" sorts before "a1".
 			pairs = append(pairs, escape(name)+"\x00"+escape(value))
 		}
 	}

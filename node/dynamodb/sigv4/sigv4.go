@@ -40,7 +40,8 @@ var (
 	ErrInvalid = errors.New("invalid signature")
 )
 
-// signatureError matches a sentinel without including its text, because SDKs parse some messages.
+// signatureError wraps ErrIncomplete or ErrInvalid without adding that error's text to the message.
+// AWS SDKs parse some messages, so their wording must be exact.
 type signatureError struct {
 	sentinel error
 	message  string
@@ -61,7 +62,7 @@ type Signature struct {
 	scope     string // date/region/service/terminator
 	signedAt  time.Time
 	canonical []byte // the canonical request without the body's hash
-	mac       []byte
+	mac       []byte // the HMAC that the client sent as its signature
 }
 
 // Parse extracts the signature of r and checks everything that needs neither the secret nor the
@@ -167,8 +168,8 @@ func checkSignedHeaders(list string) error {
 	return nil
 }
 
-// signingTime returns the time of signing in UTC. The header itself may be unsigned, because the
-// string to sign includes the time.
+// signingTime returns the time of signing in UTC. The date header need not be listed in
+// SignedHeaders, because the signature always covers the signing time.
 func signingTime(h http.Header) (time.Time, error) {
 	text := h.Get("X-Amz-Date")
 	if text == "" {

@@ -17,10 +17,11 @@ const (
 	MaxGlobalIndexes       = 20
 	maxLocalIndexes        = 5
 	maxProjectedAttributes = 100
-	maxGlobalKeyAttributes = 4 // in the partition key, and also in the sort key
+	maxGlobalKeyAttributes = 4 // applies separately to a global index's partition key and sort key
 )
 
-// Index is a global or local secondary index. The bucket has a native index with the same name.
+// Index is a global or local secondary index. It is implemented by a Starling (native) index of the
+// same name on the table's bucket.
 type Index struct {
 	Name       string
 	Local      bool `json:",omitempty"`
@@ -63,7 +64,8 @@ var (
 	pointerEscaper = strings.NewReplacer("~", "~0", "/", "~1")
 )
 
-// Fields returns the fields of the native index, such as /email/S.
+// Fields returns the fields of the Starling index that implements ix. Each is a JSON Pointer into
+// the item's DynamoDB JSON, such as /email/S for the string attribute email.
 func (ix *Index) Fields() (fields []client.IndexField) {
 	for _, a := range ix.Key.Attributes() {
 		pointer := "/" + pointerEscaper.Replace(a.Name) + "/" + string(a.Type)
@@ -72,8 +74,8 @@ func (ix *Index) Fields() (fields []client.IndexField) {
 	return fields
 }
 
-// Contains reports whether item, which may be nil, has a valid key in the index. An item that is older
-// than the index can have an invalid key, such as an empty string.
+// Contains reports whether item, which may be nil, has a valid key in the index. An item written
+// before the index was created can have an invalid key, such as an empty string.
 func (ix *Index) Contains(item attr.Item) bool {
 	return ix.Key.IsPresent(item) && ix.checkValues(item) == nil
 }
@@ -86,9 +88,10 @@ func (ix *Index) checkValues(item attr.Item) error {
 }
 
 // fitsNativeIndex reports whether the item's index key is short enough to be indexed. A key within
-// DynamoDB's limits can be too long, because the native encoding escapes zero bytes.
+// DynamoDB's limits can be too long, because Starling's index encoding stores each zero byte as two
+// bytes.
 func (ix *Index) fitsNativeIndex(item attr.Item) bool {
-	const maxFieldOverhead = 10 // the terminator, and the sign and exponent of a number
+	const maxFieldOverhead = 10 // bytes for an encoded field's terminator and a number's sign and exponent
 	size := 0
 	for _, a := range ix.Key.Attributes() {
 		text := item[a.Name].Text

@@ -104,7 +104,8 @@ func (k Key) Extract(item attr.Item) attr.Item {
 	return out
 }
 
-// KeyOf returns the bucket key of an item. It checks only the table's key attributes.
+// KeyOf returns the Starling key under which item is stored. It checks only the table's key
+// attributes.
 func (s *Schema) KeyOf(item attr.Item) (key client.Key, err error) {
 	if err := s.Key.checkComplete(item); err != nil {
 		return key, err
@@ -133,8 +134,9 @@ func (s *Schema) ItemKey(item attr.Item) (client.Key, error) {
 	return s.KeyOf(item)
 }
 
-// CheckUpdate checks the size and the changed index keys of an item that replaces old. An unchanged
-// index key may be invalid, because the item may be older than the index.
+// CheckUpdate checks the size and the changed index keys of an item that replaces old. It accepts
+// an invalid index key that has not changed, because the item may have been written before the
+// index was created.
 func (s *Schema) CheckUpdate(old, updated attr.Item) error {
 	isChanged := func(a Attribute) bool { return !attr.Equal(old[a.Name], updated[a.Name]) }
 	for i := range s.Indexes {

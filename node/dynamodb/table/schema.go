@@ -16,16 +16,19 @@ const Format = "dynamodb/1"
 // Schema holds the settings of a table. Its JSON encoding is the schema of the table's bucket.
 type Schema struct {
 	Format string
-	// Name is the name under which the table was created. A restored copy has another bucket name.
+	// Name is the name under which the table was created. It differs from the bucket's name if the
+	// table was restored from a backup under a new name.
 	Name string
-	// Revision is a random ID that every write of the schema replaces. It distinguishes a request's own
-	// earlier attempt from another request that wrote the same settings.
+	// Revision is a random ID that every write of the schema replaces. Two requests that write the
+	// same settings thus produce different schemas, so a retried request cannot mistake another
+	// request's write for its own.
 	Revision string
 	Key      Key
 	Indexes  []Index `json:",omitempty"`
 	// TTLAttribute names the attribute that holds an item's expiry time. It is empty if TTL is disabled.
 	TTLAttribute string `json:",omitempty"`
-	// TTLBucketID is the bucket in which TTL was enabled. TTL does not apply to a restored copy.
+	// TTLBucketID is the ID of the bucket in which TTL was enabled. A table restored from a backup
+	// has a different bucket ID, which disables TTL for it.
 	TTLBucketID        uint64            `json:",omitempty"`
 	Tags               map[string]string `json:",omitempty"`
 	DeletionProtection bool              `json:",omitempty"`
@@ -37,7 +40,7 @@ type Schema struct {
 }
 
 // Capacity holds the throughput settings of a table or global index, as they appear in requests.
-// Package dynamodb enforces the check tags.
+// Package dynamodb validates requests against the "check" struct tags; see its checkFields.
 type Capacity struct {
 	ProvisionedThroughput *ProvisionedThroughput `json:",omitempty"`
 	OnDemandThroughput    *OnDemandThroughput    `json:",omitempty"`
