@@ -18,8 +18,9 @@ type KeySpace struct {
 	runSuffix []byte
 
 	mu sync.Mutex
-	// nextItem is the next item to insert. All items below numStored are acknowledged, and
-	// ackedOutOfOrder holds the items above numStored that were acknowledged out of order.
+	// nextItem is the number of the next item to insert. Every item below numStored was preloaded
+	// or has an insert that has ended. Inserts can end out of order, so ackedOutOfOrder holds the
+	// items above numStored whose inserts have ended.
 	nextItem, numStored uint64
 	ackedOutOfOrder     map[uint64]bool
 }
@@ -40,8 +41,8 @@ func NewKeySpace(loaded uint64, grouped bool, run uint64) (*KeySpace, error) {
 // NumPreloaded returns the number of preloaded items.
 func (s *KeySpace) NumPreloaded() uint64 { return s.numPreloaded }
 
-// NumStored returns the length of the gap-free prefix of stored items. Each item with a lower
-// number either was preloaded or has an insert that has ended, successfully or not.
+// NumStored returns the lowest item number whose insert has not ended. Each item with a lower
+// number was preloaded, or its insert has succeeded or failed.
 func (s *KeySpace) NumStored() uint64 {
 	s.mu.Lock()
 	defer s.mu.Unlock()

@@ -24,7 +24,7 @@ func recordLatency(h *hdrhistogram.Histogram, d time.Duration) {
 
 // recorder records the outcomes of operations. It is safe for concurrent use.
 type recorder struct {
-	end time.Time
+	end time.Time // scheduled end of the benchmark run
 
 	mu             sync.Mutex
 	countersByKind [numKinds]opCounters

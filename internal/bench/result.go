@@ -98,7 +98,7 @@ func newLatency(h *hdrhistogram.Histogram) Latency {
 // microsecond.
 func nanosToMillis(ns float64) float64 { return math.Round(ns/1e3) / 1e3 }
 
-// histogramBars regroups a histogram into buckets with edges at 1, 2, 5, 10, ... microseconds.
+// toHistogramBuckets regroups a histogram into buckets with edges at 1, 2, 5, 10, ... microseconds.
 func histogramBars(h *hdrhistogram.Histogram) (out []HistogramBucket) {
 	edges := barEdges()
 	at := 0
@@ -122,8 +122,8 @@ func histogramBars(h *hdrhistogram.Histogram) (out []HistogramBucket) {
 	return out
 }
 
-// barEdges returns the bucket edges in milliseconds: 0, then a 1-2-5 series from one microsecond to
-// beyond maxLatency.
+// histogramBucketEdges returns the bucket edges in milliseconds: 0, then a 1-2-5 series from one
+// microsecond to beyond maxLatency.
 func barEdges() []float64 {
 	out := []float64{0}
 	for power := -3; power <= 6; power++ {

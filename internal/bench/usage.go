@@ -7,8 +7,8 @@ import (
 )
 
 // NodeSample holds two consecutive scrapes of a node's metrics. The caller scrapes all nodes in
-// order (First), and then again in the same order (Second). sameProcess needs both passes to detect
-// nodes that run in the same process.
+// order (First), and then again in the same order (Second). Comparing the two passes reveals which
+// nodes run in the same OS process (see sameProcess), so that its CPU time is counted only once.
 type NodeSample struct {
 	// Node is the node's name, and Host is the host of its metrics endpoint.
 	Node, Host    string

@@ -5,8 +5,8 @@ import (
 	"math/rand/v2"
 )
 
-// numValueOffsets is the number of distinct offsets at which a value can start in
-// ValueGenerator.block.
+// numValueOffsets is the number of offsets in a ValueGenerator's block of random bytes at which a
+// generated value can start.
 const numValueOffsets = 1 << 20
 
 // ValueGenerator generates incompressible values of a fixed size. Each is a slice of one shared

@@ -19,7 +19,7 @@ const (
 	Insert
 	// Scan reads a range of items of one partition key in sort key order.
 	Scan
-	// ReadModifyWrite is a read-modify-write, counted as one operation.
+	// ReadModifyWrite reads an item and then overwrites it. The pair counts as one operation.
 	ReadModifyWrite
 
 	numKinds
@@ -110,7 +110,7 @@ type Op struct {
 // opGenerator generates the operations of one worker. It is not safe for concurrent use.
 type opGenerator struct {
 	rng    *rand.Rand
-	mix    [numKinds]int
+	mix    [numKinds]int // percentage of operations of each kind
 	choose itemChooser
 	items  *KeySpace
 	values *ValueGenerator

@@ -15,8 +15,8 @@ const zipfTheta = 0.99
 // databases", SIGMOD 1994, which is exact for the first two ranks and approximate for the rest. It
 // is not safe for concurrent use.
 type zipf struct {
-	n     uint64
-	theta float64
+	n     uint64  // number of ranks; rank 0 is the most popular
+	theta float64 // skew of the distribution
 	zeta  float64 // the sum of 1/i^theta for i from 1 to n
 	zeta2 float64 // zeta for n = 2
 	// alpha and eta are precomputed terms of the rank formula in next, named as in the paper.
@@ -38,7 +38,7 @@ func newZipfWithZeta(n uint64, theta, zeta float64) *zipf {
 // updateEta recomputes eta after n has changed.
 func (z *zipf) updateEta() {
 	if z.n <= 2 {
-		z.eta = 0 // unused for ranks 0 and 1
+		z.eta = 0 // next does not use eta if there are at most two ranks
 		return
 	}
 	z.eta = (1 - math.Pow(2/float64(z.n), 1-z.theta)) / (1 - z.zeta2/z.zeta)

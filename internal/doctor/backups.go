@@ -11,8 +11,8 @@ import (
 // problem and an alert should fire.
 const MaxBackupLag = 30 * time.Second
 
-// ArchiveUncheckedReason explains why a node's check of the backup archive has no result. Without a
-// result, the restorable times are unknown. It returns "" if the check has completed.
+// ArchiveUncheckedReason explains why a node has not checked the backup archive, and so cannot
+// report the points in time that can be restored. It returns "" if the check has completed.
 func ArchiveUncheckedReason(check *client.ArchiveCheck) string {
 	switch {
 	case check == nil:

@@ -77,7 +77,9 @@ func checkNodes(s *clusterState) (findings []Finding) {
 				State: StateFail, Message: n.Name + " is " + humanize.NodeState(n), Help: adviceFor(n.Reason),
 				Nodes: []string{n.Name},
 			})
-		case n.Troubles == nil && n.Lag == nil: // the oldest releases report only their lag
+		case n.Troubles == nil && n.Lag == nil:
+			// The node did not respond. Missing health counters (Troubles) alone do not prove that,
+			// because the oldest releases report only their repair lag.
 			findings = append(findings, Finding{
 				State:   StateWarn,
 				Message: n.Name + " is alive but did not respond, so its data, load and settings were not checked",
@@ -253,9 +255,9 @@ func checkRing(s *clusterState) (findings []Finding) {
 // maxHintAge is the age at which a hint for a live node indicates that hinted handoff is stuck.
 const maxHintAge = 10 * time.Minute
 
-// missingDataFindings reports the nodes that are still receiving their token ranges. A rebalance
-// commits as soon as a write quorum has the data, so the remaining new owners can lack data long
-// after the rebalance has ended.
+// missingDataFindings reports the nodes that are still streaming in ranges that they own. A
+// rebalance commits as soon as a write quorum has the data, so the remaining new owners can lack
+// data long after the rebalance has ended.
 func missingDataFindings(s *client.Status) (findings []Finding) {
 	for _, n := range s.Nodes {
 		if n.MissingRanges > 0 {
@@ -272,6 +274,8 @@ func missingDataFindings(s *client.Status) (findings []Finding) {
 	return findings
 }
 
+// checkReplicaSync reports unfinished range streaming and index builds, stuck transactions, old
+// hints and repair lag.
 func checkReplicaSync(s *clusterState) (findings []Finding) {
 	findings = append(missingDataFindings(s.status), stuckTransactionFindings(s.status)...)
 	findings = append(findings, indexBuildFindings(s.status)...)

@@ -92,9 +92,9 @@ const (
 	renewalGrace = time.Hour
 )
 
-// checkCertificates returns certificateFindings, plus a warning about live members that did not
-// report their certificates. StatusWarnings omits that warning, because a status requested with
-// client.LocalOnly never includes reports from peers.
+// checkCertificates reports expiring certificates, and warns about live members that did not report
+// their certificates. That warning is not in certificateFindings, which StatusWarnings also uses.
+// StatusWarnings may get a status requested with client.LocalOnly, in which no peer has reported.
 func checkCertificates(s *clusterState) []Finding {
 	findings := certificateFindings(s.status)
 	var unchecked []string
@@ -129,7 +129,7 @@ func certificateFindings(s *client.Status) (findings []Finding) {
 		f := expiryFinding("the certificate of "+n.Name, c.CertificateExpires, s.Time)
 		f.Nodes = []string{n.Name}
 		switch {
-		case !c.CertificateExpires.Before(c.CAExpires): // only a new CA can extend the certificate
+		case !c.CertificateExpires.Before(c.CAExpires): // renewal cannot help; the CA's expiry is reported below
 		case !c.CertificateRenews.IsZero() && s.Time.Sub(c.CertificateRenews) > renewalGrace:
 			f.Message += ", and its automatic renewal is overdue"
 			f.Help = "see the log of " + n.Name + " for the reason; renewal needs a running node that has ca.key"

@@ -17,7 +17,7 @@ func stuckTransactionFindings(s *client.Status) (findings []Finding) {
 			continue
 		}
 		state := StateWarn
-		if t.StuckLocks > 0 { // a lock blocks its item, whereas a record only takes up space
+		if t.StuckLocks > 0 { // a stuck lock blocks its item; a stuck transaction record only takes up space
 			state = StateFail
 		}
 		findings = append(findings, Finding{
@@ -33,9 +33,9 @@ func stuckTransactionFindings(s *client.Status) (findings []Finding) {
 	return findings
 }
 
-// recordReplicaFindings warns if the internal bucket that stores transaction records has fewer
-// replicas than some linearizable bucket. A failure could then make a record unavailable and leave
-// its transaction's items locked, although the items still have a quorum.
+// txnRecordReplicationFindings warns if the internal bucket that stores transaction records has
+// fewer replicas than some linearizable bucket. A failure could then make a record unavailable and
+// leave its transaction's items locked, although the items still have a quorum.
 func recordReplicaFindings(buckets []client.Bucket) []Finding {
 	at := slices.IndexFunc(buckets, func(b client.Bucket) bool { return b.Internal })
 	if at < 0 {

@@ -16,8 +16,9 @@ import (
 )
 
 const (
-	// minGCPercent keeps collections infrequent even when the heap exceeds the target. maxGCPercent
-	// is Go's default, and keeps a burst from inflating a small heap.
+	// minGCPercent and maxGCPercent bound GOGC. The minimum keeps collections infrequent even when
+	// the heap exceeds its target size. The maximum, Go's default, keeps a burst of allocations
+	// from growing a small heap all the way to the target.
 	minGCPercent, maxGCPercent = 25, 100
 	// adjustInterval is how often GOGC is recomputed.
 	adjustInterval = time.Second

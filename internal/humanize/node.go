@@ -46,7 +46,8 @@ func LeastHealthyFirst(nodes []client.NodeStatus) []client.NodeStatus {
 		}
 		return 2
 	}
-	// An unknown severity ranks as green, because a missing report does not indicate a problem.
+	// An unknown repair lag ranks as healthy (Green), because a missing report does not indicate a
+	// problem.
 	severity := func(n client.NodeStatus) client.Severity { return max(LagSeverity(n), client.Green) }
 	nodes = slices.Clone(nodes)
 	slices.SortStableFunc(nodes, func(a, b client.NodeStatus) int {

@@ -12,7 +12,7 @@ import (
 // counterLabels maps the API names of some task counters to their display names.
 var counterLabels = map[string]string{"mended": "repaired", "refused": "rejected"}
 
-// CounterName returns the display name of a counter.
+// CounterName returns the display name of a task's progress counter.
 func CounterName(c client.TaskCounter) string { return cmp.Or(counterLabels[c.Name], c.Name) }
 
 // ProgressCounter returns the counter that best indicates a task's progress. That is the last

@@ -26,7 +26,7 @@ const (
 // thirds of its lifetime.
 const certificateTTL = 365 * 24 * time.Hour
 
-// CertificateOptions describe the certificates of a release.
+// CertificateOptions describe the certificates of a Helm release.
 type CertificateOptions struct {
 	// Cluster is the cluster name.
 	Cluster string
@@ -34,8 +34,8 @@ type CertificateOptions struct {
 	Hosts []string
 }
 
-// reconcileCertificates creates the CA of a new release, and issues or renews the certificates of
-// the nodes and of the admin user.
+// reconcileCertificates creates the CA of a new Helm release, and issues or renews the certificates
+// of the nodes and of the admin user.
 func (c *Controller) reconcileCertificates(ctx context.Context, now time.Time) error {
 	o := c.opts.Certificates
 	ca, caErr := c.getSecret(ctx, caSuffix)
@@ -110,8 +110,8 @@ func refreshCertificate(
 	return changed, nil
 }
 
-// getSecret returns a Secret of the release. If the Secret does not exist, the result has no UID.
-// Its Data is never nil.
+// getSecret returns the Kubernetes Secret whose name is the Helm release name plus suffix. If the
+// Secret does not exist, the result has no UID. Its Data is never nil.
 func (c *Controller) getSecret(ctx context.Context, suffix string) (secret, error) {
 	s := secret{Metadata: objectMeta{Name: c.opts.Release + suffix}, Data: map[string][]byte{}}
 	err := c.api.call(ctx, http.MethodGet, coreAPI, "secrets/"+s.Metadata.Name, nil, &s)

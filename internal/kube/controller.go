@@ -38,7 +38,7 @@ type Controller struct {
 	opts ControllerOptions
 	// prober sends readiness probes directly to the nodes.
 	prober *http.Client
-	// pending describes what the rollout is waiting for. It is "" if the rollout is complete.
+	// waitReason describes what the rollout is waiting for. It is "" if the rollout is complete.
 	pending atomic.Pointer[string]
 }
 
@@ -60,7 +60,7 @@ func (c *Controller) ServeHTTP(w http.ResponseWriter, _ *http.Request) {
 	}
 }
 
-// Run reconciles the release until ctx is done.
+// Run maintains the Helm release's certificates and replaces its outdated pods until ctx is done.
 func (c *Controller) Run(ctx context.Context) {
 	var certificatesDue time.Time
 	lastCertErr := ""
@@ -91,7 +91,8 @@ func (c *Controller) Run(ctx context.Context) {
 	}
 }
 
-// reconcilePods takes one step of the rollout. It returns what the rollout is waiting for, or "".
+// reconcilePods replaces the outdated pods that can safely be replaced now. It returns a
+// description of the pending work, or "" if the rollout is complete.
 func (c *Controller) reconcilePods(ctx context.Context) (pending string, err error) {
 	sets, err := list[statefulSet](ctx, c.api, appsAPI, "statefulsets", c.opts.Release)
 	if err != nil {
@@ -139,8 +140,8 @@ func describeWait(pods []rolloutPod) string {
 	return "waiting for " + strings.Join(names, ", ") + " to become ready and reach the other nodes" + advice
 }
 
-// inspect returns the state of every pod that the StatefulSets should have, including pods that do
-// not exist yet. The pods of each StatefulSet are in descending order of ordinal.
+// inspectPods returns the state of every pod that the StatefulSets should have, including pods that
+// do not exist yet. The pods of each StatefulSet are in descending order of ordinal.
 func (c *Controller) inspect(ctx context.Context, sets []statefulSet, pods []pod) (out []rolloutPod) {
 	byName := make(map[string]*pod, len(pods))
 	for i := range pods {
@@ -164,7 +165,7 @@ func (c *Controller) inspect(ctx context.Context, sets []statefulSet, pods []pod
 	return out
 }
 
-// health classifies a pod from its status alone.
+// healthFromPodStatus classifies a pod from its status alone.
 func health(p *pod) podHealth {
 	switch {
 	case p.Metadata.DeletionTimestamp != "":
@@ -177,13 +178,13 @@ func health(p *pod) podHealth {
 	return unready
 }
 
-// refineHealth probes the node in pod p to correct h, the health derived from the pod's status. An
-// unready pod becomes down if its node reports that it serves no requests at all. A ready pod
-// becomes unready if its node is cut off from the cluster. This stops a bad revision, such as one
-// with the wrong CA, from spreading to the next pod.
+// refineHealth probes the node in pod p to correct h, the health derived from the pod's Kubernetes
+// status. podUnready becomes podDown if the node reports that it serves no requests at all.
+// podReady becomes podUnready if the node cannot reach the cluster. This stops a bad configuration,
+// such as the wrong CA, from being rolled out to the next pod.
 //
-// A node that does not answer counts as unready, because it is not known to be either down or
-// connected. The error explains why a ready pod counts as unready.
+// A node that does not answer counts as podUnready, because it may or may not be serving requests.
+// The error is the reason for a change from podReady to podUnready.
 func (c *Controller) refineHealth(ctx context.Context, p *pod, h podHealth) (podHealth, error) {
 	switch h {
 	case unready:
@@ -221,10 +222,11 @@ func (c *Controller) probe(ctx context.Context, p *pod, path string) error {
 	return fmt.Errorf("%s returned status %d", path, resp.StatusCode)
 }
 
-// replace deletes a pod unless it has already been replaced. A pod that Kubernetes considers ready
-// is evicted, so that the PodDisruptionBudget serializes the rollout with concurrent node drains.
-// Other pods are deleted directly, because the budget would block their eviction while the release
-// is broken.
+// replacePod deletes a pod so that its StatefulSet recreates it. It does nothing if the pod has
+// already been replaced. A pod that Kubernetes considers ready goes through the Eviction API, so
+// that the PodDisruptionBudget keeps the rollout and a node drain from stopping pods at the same
+// time. Other pods are deleted directly, because the budget would block their eviction while too
+// few pods are ready.
 func (c *Controller) replace(ctx context.Context, p rolloutPod) (err error) {
 	options := map[string]any{"preconditions": map[string]string{"uid": p.uid}}
 	if p.health == ready || p.probeErr != nil {

@@ -15,7 +15,8 @@ const (
 	revisionLabel = "controller-revision-hash"
 	// nodeContainer is the name of the container that runs the server.
 	nodeContainer = "starling"
-	// onDelete is the update strategy under which Kubernetes updates a pod only once it is deleted.
+	// onDeleteStrategy is the update strategy under which Kubernetes updates a pod only once it is
+	// deleted.
 	onDelete = "OnDelete"
 )
 

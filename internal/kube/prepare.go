@@ -26,7 +26,9 @@ func Prepare(ctx context.Context, api *Client, release string, names []string, r
 	return shrinkTarget(sets, names, replicas), nil
 }
 
-// shrinkTarget computes the result of Prepare. A StatefulSet that is not in names will be deleted.
+// sizesAfterScaleDown returns the future number of pods in each StatefulSet, or nil if no
+// StatefulSet shrinks. Those listed in names will have replicas pods. The others will be deleted,
+// so their size is 0.
 func shrinkTarget(sets []statefulSet, names []string, replicas int) map[string]int {
 	target, shrinks := map[string]int{}, false
 	for _, name := range names {

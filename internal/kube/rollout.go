@@ -4,13 +4,15 @@ package kube
 type podHealth int
 
 const (
-	// absent means that the pod has not been created yet or is terminating.
+	// podAbsent means that the pod has not been created yet or is terminating.
 	absent podHealth = iota
-	// down means that the node is known not to serve requests, so deleting the pod costs nothing.
+	// podDown means that the node is known not to serve requests, so deleting the pod costs
+	// nothing.
 	down
-	// unready means that the node is not fully available but may still count toward quorums, for
+	// podUnready means that the node is not fully available but may still count toward quorums, for
 	// example while it receives the writes that it missed or is cut off from most members.
 	unready
+	// podReady means that the pod passes its readiness probe.
 	ready
 )
 
@@ -21,7 +23,7 @@ type rolloutPod struct {
 	// outdated is set if the pod was created from an older template than the current one.
 	outdated bool
 	// probeErr is set if Kubernetes considers the pod ready, but the node has not confirmed that it
-	// reaches the cluster. The pod's health is then unready.
+	// reaches the cluster. The pod's health is then podUnready.
 	probeErr error
 }
 

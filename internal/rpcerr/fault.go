@@ -32,15 +32,16 @@ const (
 	// + node ID. Each error text is truncated to maxFailureBytes.
 	failureKeyPrefix = "failed-"
 	maxFailureBytes  = 200
-	// writeCutoffKey is the metadata key for the cutoff timestamp in a storage.LateWriteError. The
-	// replica rejects new writes with timestamps at or below the cutoff.
+	// writeCutoffKey is the Fault.Metadata key that is set if a replica rejected a write because
+	// its timestamp was too old (see storage.LateWriteError). The value is the timestamp at or
+	// below which the replica rejects new writes.
 	writeCutoffKey = "below-floor"
-	// recordBytesKey is the metadata key for the size of a record that exceeded the reader's size
-	// limit.
+	// recordBytesKey is the Fault.Metadata key for the size of a stored record that a replica did
+	// not return because it exceeded the read's size limit.
 	recordBytesKey = "bytes"
-	// evictedKey is a metadata key that distinguishes the two causes of REQUEST_TOO_OLD. It is set
-	// if newer writes may have evicted the request ID from the item (see Fault.RequestIDEvicted).
-	// It is absent if the request is older than the retry window.
+	// requestIDEvictedKey is a metadata key that distinguishes the two causes of REQUEST_TOO_OLD.
+	// It is set if newer writes may have evicted the request ID from the item (see
+	// Fault.RequestIDEvicted). It is absent if the request is older than the retry window.
 	evictedKey = "evicted"
 )
 

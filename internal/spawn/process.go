@@ -12,9 +12,9 @@ import (
 	"time"
 )
 
-// Process is a restartable child process whose runs share one log file. Its methods are safe for
-// concurrent use, except for Start. A caller of Start must make sure that the process exits, using
-// Kill if necessary.
+// Process is a child process that can be started again after it exits. All of its runs append to
+// one log file. Its methods are safe for concurrent use, except for Start. A caller of Start must
+// make sure that the process exits, using Kill if necessary.
 type Process struct {
 	// Name identifies the process in error messages.
 	Name string
@@ -25,7 +25,7 @@ type Process struct {
 	LogFile string
 	// OwnProcessGroup shields the process from the terminal's Ctrl-C.
 	OwnProcessGroup bool
-	// BeforeStart, if set, may change each run's command before it starts.
+	// BeforeStart, if set, is called by every Start and may modify the command before it runs.
 	BeforeStart func(*exec.Cmd) error
 	// OnUnexpectedExit, if set, is called when the process exits without having been signaled to
 	// stop. It runs before the Exited channel is closed.
@@ -65,7 +65,7 @@ func (p *Process) Start() error {
 	p.mu.Lock()
 	p.cmd, p.done, p.stopRequested = cmd, done, false
 	p.mu.Unlock()
-	go func() { // exits with the process; Kill and Wait wait for it
+	go func() { // this goroutine ends when the child exits; Kill and Wait block on done
 		defer close(done)
 		_ = cmd.Wait() // the result is in cmd.ProcessState
 		p.mu.Lock()
@@ -89,6 +89,8 @@ func ServerEnviron() []string {
 	return env
 }
 
+// currentRun returns the most recently started command and a channel that is closed when it exits.
+// Both are nil before the first Start.
 func (p *Process) currentRun() (*exec.Cmd, chan struct{}) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -177,7 +179,7 @@ func (p *Process) Stop(timeout time.Duration) error {
 	return err
 }
 
-// ReadLog returns the output of all runs so far.
+// ReadLog returns the process's output, including the output from before any restarts.
 func (p *Process) ReadLog() string {
 	b, err := os.ReadFile(p.LogFile)
 	if err != nil {

@@ -29,10 +29,10 @@ func (e *Error) Unwrap() error { return e.Sentinel }
 // [*Error] with the reader's Sentinel, and later reads return zero values. The field argument of
 // each method names the value in error messages.
 type Reader struct {
-	B        []byte
-	Off      int
-	Sentinel error
-	Err      error
+	B        []byte // the input
+	Off      int    // offset in B of the next byte to read
+	Sentinel error  // the error that every decoding failure wraps
+	Err      error  // the first decoding failure, or nil
 }
 
 // Fail records an error at the current offset, unless one is already recorded.

@@ -64,9 +64,9 @@ func listsMemory(list string) bool { return slices.Contains(strings.Split(list, 
 
 // mount is a mounted cgroup hierarchy that can hold memory limits.
 type mount struct {
-	root string // the cgroup that appears at dir; in a container, often not the hierarchy's root
-	dir  string
-	v2   bool
+	root string // path of the cgroup mounted at dir; in a container, often not "/"
+	dir  string // mount point
+	v2   bool   // true for cgroup v2, false for v1
 }
 
 // mountEscapes decodes the octal escapes in the paths of /proc/self/mountinfo.
@@ -85,8 +85,8 @@ func parseMount(line string) (mount, bool) {
 	return m, m.v2 || filesystem[0] == "cgroup" && listsMemory(filesystem[2])
 }
 
-// ancestry returns the directories from the mount point down to the given cgroup. It returns nil if
-// the cgroup is outside the mount. The path of a cgroup outside the process's cgroup namespace
+// dirsDownTo returns the directories from the mount point down to the given cgroup. It returns nil
+// if the cgroup is outside the mount. The path of a cgroup outside the process's cgroup namespace
 // starts with "/..".
 func (m mount) ancestry(cgroup string) []string {
 	below, inside := strings.CutPrefix(cgroup+"/", strings.TrimSuffix(m.root, "/")+"/")

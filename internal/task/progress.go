@@ -22,7 +22,8 @@ func (p *Progress) Add(done ...Counter) {
 	})
 }
 
-// AddPart records a finished part of the work. The registry takes ownership of the part's slices.
+// AddPart records the result of one unit of the task's work, such as the repair of one pair of
+// nodes. The caller must not modify the slices in part afterward.
 func (p *Progress) AddPart(part PartResult) {
 	part.Nodes, part.Counters = slices.Clip(part.Nodes), slices.Clip(part.Counters)
 	p.update(func(t *Task) {

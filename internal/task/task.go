@@ -65,8 +65,8 @@ type Task struct {
 	Started, Ended time.Time
 	// Counters are in the order in which they were first set.
 	Counters []Counter
-	// Parts are the finished parts in order of completion. PartsOmitted counts further parts that
-	// exceeded the retention limit.
+	// Parts holds the results of the task's finished units of work, in order of completion. Only
+	// the first maxParts are kept, and PartsOmitted counts the rest.
 	Parts        []PartResult
 	PartsOmitted int
 	// Error is the failure reason of a failed task.
@@ -77,7 +77,8 @@ type Task struct {
 	Version uint64
 }
 
-// clone returns a copy that shares no mutable state. Recorded parts are immutable.
+// clone returns a copy that shares no mutable state with t. The slices inside each PartResult are
+// shared, because they are never modified.
 func (t *Task) clone() Task {
 	c := *t
 	c.Arguments, c.Counters, c.Parts = slices.Clone(t.Arguments), slices.Clone(t.Counters), slices.Clone(t.Parts)

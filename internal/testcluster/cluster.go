@@ -40,9 +40,9 @@ type Options struct {
 	// ManualMoves stops nodes from joining the ring and committing rebalances automatically, so
 	// that the test can drive each step. See node.Options.ManualMoves.
 	ManualMoves bool
-	// MemoryLimit is each node's node.Options.MemoryLimit.
+	// MemoryLimit is the memory limit of each node. See node.Options.MemoryLimit.
 	MemoryLimit config.Bytes
-	// Console is passed to each node. See node.Options.Console.
+	// Console, if set, creates each node's web console handler. See node.Options.Console.
 	Console func(node.Inside) http.Handler
 	// API is passed to each node as node.Options.API. Setting it enables the HTTP API, on a port
 	// that changes each time the node starts.
@@ -70,7 +70,7 @@ type clusterState struct {
 	members []*member
 
 	mu      sync.Mutex
-	conns   map[int]*grpc.ClientConn
+	conns   map[int]*grpc.ClientConn // connections to client ports, keyed by node index
 	clients []*client.Client
 	rng     *mathrand.Rand // selects the unsynced data that survives a crash
 }
@@ -78,16 +78,16 @@ type clusterState struct {
 // member holds the state of one node that persists across restarts.
 type member struct {
 	cfg                config.Config
-	clockOffsetNanos   atomic.Int64 // clock offset in nanoseconds
+	clockOffsetNanos   atomic.Int64 // added to the real time to simulate clock skew
 	log                *logBuffer
 	client, peer, http *port
 
 	readErrors readErrorInjector
 
 	mu     sync.Mutex
-	fs     *vfs.MemFS // nil with RealDisk
+	fs     *vfs.MemFS // the simulated disk; nil if Options.RealDisk is set
 	node   *node.Node // nil while the node is down
-	dialer *dialer    // used by the running node
+	dialer *dialer    // opens the running node's peer connections
 	id     ring.NodeID
 }
 

@@ -20,7 +20,7 @@ type link struct{ from, to int }
 type dialer struct {
 	network *memnet.Network
 	mu      sync.Mutex
-	severed bool
+	severed bool // set by a simulated crash; later dials fail
 	conns   map[*linkConn]struct{}
 }
 
@@ -76,9 +76,9 @@ func (d *dialer) sever() {
 type linkConn struct {
 	net.Conn
 	dialer  *dialer
-	out, in link
+	out, in link // the network paths for writes and for reads
 	once    sync.Once
-	done    chan struct{}
+	done    chan struct{} // closed by Close
 }
 
 func (c *linkConn) Read(b []byte) (int, error) {

@@ -47,6 +47,8 @@ func (p *port) accept() {
 	}
 }
 
+// register tracks an accepted connection. It returns the node's listener and the wrapped connection
+// to pass to it, or two nils if the node is down.
 func (p *port) register(conn net.Conn) (*portListener, *portConn) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -94,7 +96,7 @@ func (p *port) close() {
 // new one each time it starts.
 type portListener struct {
 	port  *port
-	queue chan net.Conn
+	queue chan net.Conn // incoming connections that wait for Accept
 	once  sync.Once
 	done  chan struct{}
 }

@@ -12,10 +12,12 @@ import (
 const (
 	// defaultSlack is Linux's default timer slack: how late the kernel may wake a sleeping thread.
 	defaultSlack = 50 * time.Microsecond
-	// relaxedSlack matches the timer precision that an idle Go program has anyway.
+	// relaxedSlack is the timer slack that RaiseTimerSlack sets. The timers of an idle Go program
+	// are only this precise anyway.
 	relaxedSlack = time.Millisecond
-	// maxProcsForRelaxedSlack is the largest GOMAXPROCS for which the benefit was measured. With
-	// more processors, the overhead of the runtime's single monitor thread (sysmon) matters less.
+	// maxProcsForRelaxedSlack is the largest GOMAXPROCS at which the slack is raised. A larger
+	// slack saves CPU time by waking the runtime's monitor thread (sysmon) less often. With more
+	// processors, that one thread matters less, and the benefit has not been measured.
 	maxProcsForRelaxedSlack = 2
 )
 

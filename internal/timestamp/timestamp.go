@@ -15,7 +15,8 @@ import (
 // ErrUnknownFormat is returned for text that does not resemble any supported format.
 var ErrUnknownFormat = errors.New("unknown timestamp format")
 
-// The building blocks of the formats. They match upper-case text with single spaces.
+// Regular expression fragments from which the timestamp formats are built. They assume that the
+// input has been converted to upper case and that its white space is collapsed to single spaces.
 const (
 	weekday   = `(?:(?P<weekday>MON|TUE|WED|THU|FRI|SAT|SUN)(?:S?DAY|NESDAY|RSDAY|URDAY)?,? )?`
 	year      = `(?P<year>\d{4})`
@@ -187,6 +188,8 @@ func parseMonth(text string) (time.Month, bool) {
 	return 0, false
 }
 
+// withOffset returns the instant at which clocks at the given UTC offset, such as "+02:00", show
+// the date and time in wall.
 func withOffset(wall time.Time, offset string) (time.Time, error) {
 	digits := strings.ReplaceAll(offset[1:], ":", "")
 	hours, minutes := parseDigits(digits[:2]), parseDigits(digits[2:])

@@ -13,8 +13,8 @@ import (
 
 // action holds the JSON fields of one transaction action, except for the bucket and key.
 type action struct {
-	op, ttl, fence      *string
-	ifVersion, context  *string
+	op, ttl, fence      *string // op is "put", "delete" etc.; fence is a lease's fencing token
+	ifVersion, context  *string // write conditions: a version (dot), or a causal context
 	value, ifValue      byteField
 	delta, ifAtLeast    *int64
 	ifAbsent, ifPresent *bool
@@ -92,8 +92,8 @@ func (a *action) conditions() ([]client.CallOption, error) {
 	return all, cmp.Or(versionErr, contextErr, valueErr)
 }
 
-// parseOptionalField parses the text of an optional JSON field into a call option. It returns no options if
-// text is nil, which means that the field is absent.
+// parseOptionalField parses the text of an optional JSON field into a call option. It returns no
+// options if text is nil, which means that the field is absent.
 func parseOptionalField(text *string, parse func(string) (client.CallOption, error)) ([]client.CallOption, error) {
 	if text == nil {
 		return nil, nil
@@ -122,7 +122,8 @@ func parseFence(text string) (client.CallOption, error) {
 	return client.WithFence(token), nil
 }
 
-// parseVersion accepts the notations of both the HTTP API and the CLI.
+// parseVersion parses the if_version field into a write condition. It accepts both HLC-ACTOR and
+// HLC@ACTOR, because the HTTP API and the CLI print versions differently.
 func parseVersion(text string) (client.CallOption, error) {
 	before, after, _ := strings.Cut(strings.Replace(text, "@", "-", 1), "-")
 	hlc, hlcOK := parseHex(before)
@@ -141,7 +142,7 @@ func parseHex(text string) (uint64, bool) {
 // parseContext parses a causal context into a write condition. It rejects the zero context, which
 // would make the action unconditional.
 func parseContext(text string) (client.CallOption, error) {
-	if text == "none" { // in the HTTP API, the context of a read that found no versions
+	if text == "none" { // the HTTP API returns "none" as the context of an item without versions
 		return client.IfAbsent(), nil
 	}
 	seen, err := client.ParseContext(text)

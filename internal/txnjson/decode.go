@@ -11,13 +11,14 @@ import (
 	"unicode/utf8"
 )
 
-// decoder reads JSON token by token, because json.Unmarshal ignores the case of names, and accepts
-// duplicate fields and null. Each of those could silently drop a condition.
+// decoder is a strict JSON decoder that reads token by token. json.Unmarshal is too lenient: it
+// ignores the case of field names, and accepts duplicate fields and null. Each of those could
+// silently drop a write condition from a transaction.
 type decoder struct{ *json.Decoder }
 
 // fields maps the field names of a JSON object to their destinations. For a list, the destination
-// is a function of type element. For a scalar, it is a pointer to a variable of type *string,
-// *int64, *bool or []byte. That variable stays nil if the field is absent.
+// is an elementDecoder. For a scalar, it is a pointer to a variable of type *string, *int64, *bool
+// or []byte. That variable stays nil if the field is absent.
 type fields map[string]any
 
 // elementDecoder decodes one element of a list.
@@ -137,6 +138,7 @@ type byteField struct {
 	binary []byte
 }
 
+// addTo registers f in all as the destination of the JSON fields name and name_base64.
 func (f *byteField) addTo(all fields, name string) {
 	f.name, all[name], all[name+"_base64"] = name, &f.text, &f.binary
 }

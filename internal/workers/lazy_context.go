@@ -13,9 +13,9 @@ type LazyContext struct {
 	deadline time.Time
 
 	mu     sync.Mutex
-	inner  context.Context // nil until Done is called
+	inner  context.Context // result of context.WithDeadline; nil until Done is called
 	cancel context.CancelFunc
-	endErr error // set by Cancel
+	endErr error // the error that Err returns after Cancel; nil before
 }
 
 // NewLazyContext returns a context that is done when the deadline passes, parent is done or Cancel

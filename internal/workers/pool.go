@@ -22,7 +22,8 @@ type Pool struct {
 	// idleWorkers is a stack of idle workers. LIFO order leaves surplus workers idle, so that sweep
 	// can stop them.
 	idleWorkers []worker
-	// minIdleSinceSweep is the minimum of len(idleWorkers) since the last sweep.
+	// minIdleSinceSweep is the minimum of len(idleWorkers) since the last sweep. That many workers
+	// were never needed in that time, so the next sweep stops them.
 	minIdleSinceSweep int
 	sweepTimer        *time.Timer // nil unless a sweep is scheduled
 	closed            bool
@@ -117,7 +118,7 @@ func (p *Pool) park(w worker) bool {
 	return true
 }
 
-// scheduleSweep starts the sweep timer. The caller must hold p.mu.
+// scheduleSweep starts the timer that stops unused workers. The caller must hold p.mu.
 func (p *Pool) scheduleSweep() {
 	p.running.Add(1)
 	p.sweepTimer = time.AfterFunc(p.idleTimeout, p.sweep)

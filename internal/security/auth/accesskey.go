@@ -16,8 +16,9 @@ const (
 	accessKeyIDPrefix = "SLK1"
 	// maxAccessKeyIDLen exceeds the length of any valid access key ID, in bytes.
 	maxAccessKeyIDLen = 640
-	// accessKeyTagBytes is the length of the truncated MAC in an access key ID. The tag identifies
-	// the shared key and lets a node reject a made-up ID early. It grants no access.
+	// accessKeyTagBytes is the length of the tag, a truncated MAC at the end of an access key ID.
+	// The tag shows which of the cluster's shared keys signed the ID, and lets a node reject a
+	// made-up ID early. Knowing the tag grants no access.
 	accessKeyTagBytes = 10
 )
 
@@ -25,14 +26,16 @@ const (
 // an access key ID.
 var accessKeyEncoding = base32.StdEncoding.WithPadding(base32.NoPadding)
 
-// errUnknownAccessKey does not repeat the ID, which may be a misplaced secret.
+// errUnknownAccessKey omits the rejected ID from its message, because the user may have entered a
+// secret in its place.
 var errUnknownAccessKey = errors.New(
 	"the access key ID was not issued by this cluster, or the cluster's keys have since been rotated")
 
-// AccessKey is a token in the form that AWS Signature Version 4 needs. It is valid exactly as long as
-// the token. Nodes do not store it, because they can derive Secret and Token from ID.
+// AccessKey is a bearer token converted to the ID and secret that AWS Signature Version 4 needs. It
+// is valid exactly as long as the bearer token. Nodes do not store access keys, because they can
+// derive Secret and Token from ID.
 type AccessKey struct {
-	// ID contains the token's claims. It is not secret.
+	// ID encodes the token's claims, such as the user and expiration time. It is not secret.
 	ID string
 	// Secret signs requests. Token is the bearer token with the same claims.
 	Secret, Token secret.Text
@@ -42,6 +45,7 @@ func (k *macKeys) accessKeyTag(payload []byte) []byte {
 	return computeMAC(k.accessKeyID, payload)[:accessKeyTagBytes]
 }
 
+// accessKey builds the AccessKey with the given ID. payload holds the encoded token claims.
 func (k *macKeys) accessKey(id string, payload []byte) AccessKey {
 	return AccessKey{
 		ID:     id,

@@ -51,7 +51,7 @@ func (c ArchiveCopy) Merge(other ArchiveCopy) (ArchiveCopy, error) {
 	return ArchiveCopy{*d}, nil
 }
 
-// lastChange returns when the entry was last granted or revoked.
+// lastChange returns when the grant was last made or revoked.
 func (e grantState) lastChange() causal.HLC {
 	last := e.grantedAt
 	for _, at := range e.revocations {
@@ -64,7 +64,7 @@ func (e grantState) lastChange() causal.HLC {
 // reconstructed from the backup archive by BackupAt. The zero value is empty.
 type Backup struct {
 	grants    []grant
-	passwords map[string]passwordState
+	passwords map[string]passwordState // keyed by user name
 	// PasswordConflicts lists the users whose password was changed on both sides of a network
 	// partition. Such a password was not in effect, so the backup omits it.
 	PasswordConflicts []string
@@ -154,9 +154,9 @@ type ImportResult struct {
 // the same name. That bucket must exist if apply is true.
 //
 // Import never overrides a grant, revocation or password of this cluster, so it is idempotent and
-// takes no access away. Imported entries are recorded as having seen no revocations (see
-// grantState). As a result, a revocation or password change that has not reached this node yet
-// still wins when it arrives, and no existing token becomes invalid.
+// takes no access away. Imported entries have an empty grantState.revocationsSeenAtGrant, so any
+// revocation or password change overrides them, even one that has not reached this node yet.
+// Importing a password does not count as a password change, so existing bearer tokens stay valid.
 func (m *Manager) Import(b *Backup, apply bool) (out ImportResult, err error) {
 	err = m.update(func(d *Document) (*Document, error) {
 		at, err := m.opts.Clock.NowAfter(0)
@@ -192,14 +192,14 @@ func (m *Manager) Import(b *Backup, apply bool) (out ImportResult, err error) {
 	return out, err
 }
 
-// localNames describes the users and roles of a cluster before an import.
+// existingPrincipals describes the users and roles of a cluster before an import.
 type localNames struct {
 	// namesInUse holds the names that have a grant or a password, and the roles that have a member.
 	namesInUse map[string]bool
-	// removedUsers holds the users who have no grant and whose password was removed. Import treats
-	// them as fully revoked and skips their archived grants. Revoking all permissions of a user
-	// also removes the password. If the user had no grants in this cluster, the removed password is
-	// the only record of that revocation.
+	// removedUsers holds the users who have no grant and whose password was removed. Import skips
+	// their archived grants, because an administrator may have revoked all of their permissions.
+	// Such a revocation removes the password, and leaves no other record if the user had no grants
+	// in this cluster.
 	removedUsers map[string]bool
 	// revokedGrants holds the revoked grants. Their bucketID is set to 0 so that they match by
 	// bucket name, because restoring a bucket can change its ID.
@@ -228,6 +228,8 @@ func collectLocalNames(d *Document) localNames {
 	return l
 }
 
+// addGrant adds the archived grant g to d and records the outcome in i. It skips a grant that is
+// already active or that this cluster has revoked.
 func (i *ImportResult) addGrant(d *Document, local localNames, g grant, at causal.HLC) {
 	unbound := g
 	unbound.bucketID = 0

@@ -18,22 +18,22 @@ import (
 	"github.com/starling-db/starling/ring"
 )
 
-// maxDocumentBytes limits the encoded size of a Document.
+// maxDocumentBytes limits the encoded size of the access list (see [Document]).
 const maxDocumentBytes = 4 << 20
 
 // ErrDocumentTooLarge is returned if a change would make the Document exceed its size limit.
 var ErrDocumentTooLarge = fmt.Errorf("too many permissions: the permission list is limited to %d MiB",
 	maxDocumentBytes>>20)
 
-// Document holds a node's copy of the grants, the password hashes, the token revocations and the
-// cluster's shared keys. It is immutable: operations return a new Document.
+// Document is a node's copy of the access list: the grants, the password hashes, the revoked bearer
+// tokens and the cluster's shared keys. It is immutable: operations return a new Document.
 type Document struct {
-	entries       map[grant]grantState
+	entries       map[grant]grantState // all grants, including revoked ones
 	keys          keyring.Ring
-	passwords     map[string]passwordState // by user name
+	passwords     map[string]passwordState // keyed by user name
 	revokedTokens []string                 // sorted token IDs
-	bytes         []byte
-	fingerprint   uint64
+	bytes         []byte                   // protobuf encoding of the fields above
+	fingerprint   uint64                   // hash of the encoding
 }
 
 // grant assigns either a permission or a role to a grantee, which is a user or a role. bucket and
@@ -58,7 +58,8 @@ type grantState struct {
 	grantedAt                           causal.HLC
 }
 
-// active reports whether the grant was made after observing every known revocation.
+// active reports whether the grant is in effect. That is the case if the granting node had already
+// seen every revocation in e.revocations when it made the grant.
 func (e grantState) active() bool {
 	if e.grantedAt == 0 {
 		return false
@@ -71,9 +72,9 @@ func (e grantState) active() bool {
 	return true
 }
 
-// merge returns the CRDT join of two entries. If both were granted, the greater
-// revocationsSeenAtGrant vector wins, so a grant that was made after observing every revocation
-// stays active.
+// merge returns the CRDT join of two nodes' states of the same grant. If both states record a
+// grant, merge keeps the greater revocationsSeenAtGrant vector. A grant that was made after all
+// known revocations therefore stays active.
 func (e grantState) merge(o grantState) grantState {
 	out := grantState{revocations: maps.Clone(e.revocations), revocationsSeenAtGrant: e.revocationsSeenAtGrant,
 		grantedAt: e.grantedAt}
@@ -130,7 +131,7 @@ func (d Document) withEncoding() (*Document, error) {
 	return &d, nil
 }
 
-// decode parses a Document that was received from another node or read from disk.
+// decodeDocument parses a Document that was received from another node or read from disk.
 func decode(raw []byte) (*Document, error) {
 	var wire pb.AccessDocument
 	if err := proto.Unmarshal(raw, &wire); err != nil {
@@ -225,7 +226,8 @@ func (d *Document) withGrant(g grant, at causal.HLC) (*Document, error) {
 	return d.withEntries(entries).withEncodingWithinLimit()
 }
 
-// withEntries returns a copy of d with different entries. The caller must encode the result.
+// withEntries returns a copy of d with its grants replaced by entries. The caller must call
+// withEncoding on the result to fill in the encoding and fingerprint.
 func (d *Document) withEntries(entries map[grant]grantState) Document {
 	return Document{entries: entries, keys: d.keys, passwords: d.passwords, revokedTokens: d.revokedTokens}
 }
@@ -249,8 +251,8 @@ func (d *Document) withRevocation(g grant, by ring.NodeID, at causal.HLC) (*Docu
 	if revoked == nil {
 		revoked = make(map[ring.NodeID]uint64, 1)
 	}
-	// Use the HLC timestamp as a lower bound, so that this node's counter keeps increasing even if
-	// a disk rollback has erased its earlier revocations.
+	// The node's entry in the version vector must increase with every revocation. Adding 1 is not
+	// enough if a disk rollback has reset the entry, so also raise it to the current timestamp.
 	revoked[by] = max(revoked[by]+1, uint64(at))
 	entries[g] = grantState{revocations: revoked, revocationsSeenAtGrant: e.revocationsSeenAtGrant,
 		grantedAt: e.grantedAt}

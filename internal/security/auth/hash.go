@@ -32,7 +32,7 @@ const (
 
 // argon2Params holds Argon2id parameters.
 type argon2Params struct {
-	memoryKiB, passes uint32 // memory is in KiB
+	memoryKiB, passes uint32
 	threads           uint8
 }
 

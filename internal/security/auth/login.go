@@ -21,8 +21,9 @@ const (
 	// maxHashWaiters limits the number of callers that wait for their turn to hash a password.
 	maxHashWaiters = 64
 	// A node allows a burst of failureBurst failed logins, plus one every ten seconds. It treats
-	// further failures as password guessing: each holds its slot in Authenticator.hashSem for an
-	// extra failureDelay. That limits the CPU time that guessing can take from reads and writes.
+	// further failures as password guessing. Each of those logins sleeps for failureDelay while it
+	// holds the password hashing semaphore (Authenticator.hashSem). That limits the CPU time that
+	// guessing can take from reads and writes.
 	failureBurst = 10
 	failureDelay = time.Second
 )
@@ -54,10 +55,10 @@ type Authenticator struct {
 	random  io.Reader
 	// hashSem is a semaphore with one slot for each password that may be hashed concurrently.
 	hashSem        chan struct{}
-	failureDelay   time.Duration // defaults to the constant failureDelay
-	failureLimiter *rate.Limiter
-	hashAdmission  admissionCounter
-	failureBackoff loginThrottle
+	failureDelay   time.Duration    // pause after a failed login that exceeds failureLimiter
+	failureLimiter *rate.Limiter    // node-wide rate of failed logins that cause no pause
+	hashAdmission  admissionCounter // limits the callers that hold or wait for hashSem
+	failureBackoff loginThrottle    // tracks failed logins per user and client address
 }
 
 // admissionCounter limits the number of callers that are hashing a password or waiting to do so.
@@ -69,6 +70,8 @@ type admissionCounter struct {
 	byAddr map[string]int
 }
 
+// tryAdmit counts a new caller from addr and returns true, unless that would exceed a limit. An
+// admitted caller must call release.
 func (c *admissionCounter) enter(addr string, limit int) bool {
 	c.mu.Lock()
 	defer c.mu.Unlock()

@@ -16,7 +16,7 @@ import (
 	"github.com/starling-db/starling/ring"
 )
 
-// documentMetaKey is the storage metadata key of the Document.
+// documentMetaKey is the name under which the Store keeps the access list (see [Document]).
 const documentMetaKey = "access/document"
 
 // Store is the node's storage for named records. Writes are durable when they return.
@@ -47,7 +47,8 @@ type Options struct {
 	OnChange func()
 }
 
-// Manager stores and updates this node's Document. It is safe for concurrent use.
+// Manager stores and updates this node's access list (see [Document]). It is safe for concurrent
+// use.
 type Manager struct {
 	opts    Options
 	mu      sync.Mutex // serializes updates, including their disk writes
@@ -57,11 +58,11 @@ type Manager struct {
 	revocationCutoffMs int64
 }
 
-// snapshot is an immutable Document together with the lookup data that is derived from it.
+// accessListView is an immutable Document together with the lookup data that is derived from it.
 type snapshot struct {
 	doc           *Document
 	permissions   *Permissions
-	tokenKeys     []*macKeys // one entry for each key in doc.keys
+	tokenKeys     []*macKeys // keys that sign bearer tokens; entry i is derived from doc.keys[i]
 	revokedTokens map[tokenRef]bool
 }
 
@@ -73,7 +74,7 @@ func newSnapshot(d *Document) *snapshot {
 	return &snapshot{d, d.permissions(), deriveTokenKeys(d.keys), revoked}
 }
 
-// Open returns a Manager for the Document stored on disk.
+// Open returns a Manager for the access list stored on disk.
 func Open(o Options) (*Manager, error) {
 	m := &Manager{opts: o}
 	raw, err := o.Store.Meta(documentMetaKey)
@@ -91,13 +92,15 @@ func Open(o Options) (*Manager, error) {
 // Permissions returns the permissions that are currently in effect.
 func (m *Manager) Permissions() *Permissions { return m.current.Load().permissions }
 
-// EncodedDocument returns the encoded Document for another node. The caller must not modify it.
+// EncodedDocument returns the encoded access list, to be sent to another node. The caller must not
+// modify it.
 func (m *Manager) EncodedDocument() []byte { return m.current.Load().doc.bytes }
 
-// Fingerprint returns a hash of the encoded Document.
+// Fingerprint returns a hash of the access list. Nodes compare fingerprints to detect that their
+// access lists differ.
 func (m *Manager) Fingerprint() uint64 { return m.current.Load().doc.fingerprint }
 
-// Merge merges another node's encoded Document into the local one.
+// Merge merges another node's encoded access list into the local one.
 func (m *Manager) Merge(raw []byte) error {
 	other, err := decode(raw)
 	if err != nil {
@@ -135,8 +138,8 @@ func (m *Manager) RotateKeys(now time.Time, random io.Reader) error {
 	})
 }
 
-// update calls the change callback with m.mu held, and persists and publishes the resulting
-// Document.
+// update replaces the access list with the result of change, which runs with m.mu held. The new
+// list is written to disk before it takes effect. If change returns its argument, nothing happens.
 func (m *Manager) update(change func(*Document) (*Document, error)) error {
 	changed, err := m.applyAndPersist(change)
 	if changed {

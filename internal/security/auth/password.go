@@ -43,7 +43,8 @@ type passwordState struct {
 	grantState
 }
 
-// lastChangeHLC returns the timestamp of the latest known change.
+// lastChangeHLC returns when the password was last set or removed. Each such change is recorded as
+// a revocation of the previous password.
 func (p passwordState) lastChangeHLC() (last uint64) {
 	for _, at := range p.revocations {
 		last = max(last, at)

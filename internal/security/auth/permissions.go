@@ -15,7 +15,7 @@ const rolePrefix = "@"
 
 // Requirement is a permission that a call requires.
 type Requirement struct {
-	Right pb.Right
+	Right pb.Right // the kind of permission, such as read or admin
 	// Bucket is empty for cluster-wide permissions. BucketID is 0 if the bucket does not exist.
 	Bucket   string
 	BucketID uint64
@@ -81,6 +81,7 @@ func (r *Permissions) Allows(user string, n Requirement) bool {
 	return false
 }
 
+// covers reports whether the grant satisfies the requirement n.
 func (g *grant) covers(n *Requirement) bool {
 	switch g.permission {
 	case pb.Right_RIGHT_ADMIN:

@@ -12,10 +12,10 @@ import (
 )
 
 const (
-	// maxRevokedTokens limits the list of revoked tokens. Users without the admin permission can
-	// together fill only half of the list, and can revoke only maxRevokedTokensPerUser tokens per
-	// user. Space therefore remains for an administrator's revocations. Merging another node's list
-	// ignores both limits, because a merge must not lose a revocation.
+	// maxRevokedTokens limits the list of revoked bearer tokens. To leave space for administrators,
+	// a revocation by any other user fails once the list is half full, or once it holds
+	// maxRevokedTokensPerUser tokens of the same user. Merging another node's list ignores these
+	// limits, because a merge must not lose a revocation.
 	maxRevokedTokens        = 10_000
 	maxRevokedTokensPerUser = 100
 	// revocationRetention is how long a revocation is kept after the token has expired. It far
@@ -29,7 +29,8 @@ const (
 
 // Errors from revoking tokens.
 var (
-	// ErrTokenID does not repeat the input, which may be a mistyped secret.
+	// ErrTokenID means that the input does not identify a token. The message omits the input, which
+	// may be a mistyped secret.
 	ErrTokenID = errors.New("the argument is not a token ID, a token or an access key ID of this cluster; " +
 		"check that it was copied completely")
 	ErrRevokeNeedsAdmin = errors.New(
@@ -38,17 +39,19 @@ var (
 		"change or remove the user's password to invalidate all of the user's tokens (starling user password)")
 )
 
-// tokenID is the public identifier of a token. It is derived from the claims, so tokens of older
-// releases have an ID too. It contains the user and the expiration time, so a node can count
-// and expire revocations without a record of the token.
+// tokenID is the public identifier of a bearer token. It is computed from the token's claims, so
+// tokens issued by older releases have an ID too. Nodes do not store tokens, so the ID includes the
+// user and the expiration time. A node needs these to count revocations per user and to drop the
+// revocations of expired tokens.
 type tokenID struct {
 	expiresMs  int64
 	claimsHash [8]byte
 	user       string
 }
 
-// String returns hex(expiration(6) ‖ claims hash(8) ‖ checksum(2)) "@" user. The checksum keeps a
-// mistyped ID from being revoked in place of the intended one.
+// String formats the ID as "HEX@user". HEX encodes the expiration time (6 bytes), the claims hash
+// (8 bytes) and a checksum (2 bytes). Without the checksum, revoking a mistyped ID would succeed
+// and leave the intended token valid.
 func (id tokenID) String() string {
 	raw := append(binary.BigEndian.AppendUint64(nil, uint64(id.expiresMs))[2:], id.claimsHash[:]...)
 	checksum := sha256.Sum256(slices.Concat(raw, []byte(id.user)))
@@ -75,7 +78,8 @@ func IsTokenID(text string) bool {
 	return ok
 }
 
-// tokenRef is a short hash of a token ID. A token lists its ancestors in this form.
+// tokenIDHash is a short hash of a token ID. A bearer token contains such a hash for each of its
+// ancestors: the token that was used to create it, the token used to create that one, and so on.
 type tokenRef [tokenRefBytes]byte
 
 const tokenRefBytes = 12
@@ -102,11 +106,13 @@ func (p *snapshot) checkNotRevoked(t *parsedToken) error {
 	return nil
 }
 
-// ResolveTokenID returns the ID of the token that a caller asks to revoke. An administrator may
-// pass an ID or any token of this cluster. Other users must pass a valid token, or a revoked one so
-// that a retry succeeds; an invalid token yields ErrRevokeNeedsAdmin, because its descendants may
-// belong to other users. An access key ID is public, so it is treated like a token ID. Any other
-// text yields ErrTokenID.
+// ResolveTokenID returns the ID of the bearer token that a caller asks to revoke. text is a token,
+// a token ID or an access key ID of this cluster. Any other text yields ErrTokenID.
+//
+// An administrator may use any of these forms. Other users must pass the token itself, because IDs
+// are public. The token must be valid, or already revoked (so that a retry succeeds). Otherwise,
+// the holder of an invalid token could revoke the tokens created with it, which may belong to other
+// users. A request that breaks these rules fails with ErrRevokeNeedsAdmin.
 func (m *Manager) ResolveTokenID(text string, byAdmin bool, now time.Time) (string, error) {
 	if t, err := m.current.Load().parseAccessKeyID(text, now); err == nil {
 		text = t.id()
@@ -129,9 +135,10 @@ func (m *Manager) ResolveTokenID(text string, byAdmin bool, now time.Time) (stri
 	return id, nil
 }
 
-// RevokeToken invalidates the token with the given ID and all tokens that descend from it. byAdmin
-// selects the higher limit on stored revocations. RevokeToken is idempotent. All members must
-// support revocations, because older releases drop them.
+// RevokeToken invalidates the bearer token whose ID is text, and all tokens that were created with
+// it, directly or indirectly. It is idempotent. byAdmin raises the limit on stored revocations (see
+// maxRevokedTokens). The caller must check that all members support token revocation, because nodes
+// on older releases discard the list of revoked tokens.
 func (m *Manager) RevokeToken(text string, byAdmin bool) error {
 	id, ok := parseTokenID(text)
 	if !ok {
@@ -164,8 +171,11 @@ func (d *Document) hasCapacityToRevoke(user string, byAdmin bool) bool {
 }
 
 // DropExpiredRevocations removes the revocations of tokens that expired at least
-// revocationRetention ago, and keeps later merges from adding them again. The cutoff is local and
-// not persisted, so a node whose clock jumped ahead regains the revocations from its peers.
+// revocationRetention ago, and keeps later merges from adding them again.
+//
+// A node whose clock jumps ahead drops revocations too early. The cutoff time is therefore neither
+// replicated nor persisted: once the clock is corrected, the node merges the revocations back from
+// its peers.
 func (m *Manager) DropExpiredRevocations(now time.Time) error {
 	return m.update(func(d *Document) (*Document, error) {
 		// Rounding down to the minute makes all nodes drop a revocation at about the same time.

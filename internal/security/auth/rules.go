@@ -26,7 +26,7 @@ type permissionCheck struct {
 	user        string
 	buckets     Buckets
 	denied      bool
-	missing     Requirement // valid if denied is true
+	missing     Requirement // the first unmet requirement; valid if denied is true
 }
 
 func (check *permissionCheck) require(n Requirement) {
@@ -80,6 +80,7 @@ type rule func(req any, check *permissionCheck)
 // anyUser is the rule for calls that every user may make.
 func anyUser(any, *permissionCheck) {}
 
+// clusterRule returns a rule that requires the given cluster-wide permission.
 func clusterRule(right pb.Right) rule {
 	return func(_ any, check *permissionCheck) { check.requireCluster(right) }
 }
@@ -110,8 +111,8 @@ func (check *permissionCheck) requirePrefix(right pb.Right, bucket string, prefi
 	})
 }
 
-// requireBatch requires a permission on every key. An empty batch requires it on the empty key,
-// which only a grant without a prefix covers.
+// requireBatch requires a permission on every key of a batch. An empty batch is checked as if it
+// held the empty key, so it needs a grant on the whole bucket.
 func requireBatch[K partitionKeyer](check *permissionCheck, right pb.Right, bucket string, keys []K) {
 	if len(keys) == 0 {
 		check.requirePartition(right, bucket, nil)
@@ -134,8 +135,8 @@ func requireManage(r interface{ GetName() string }, check *permissionCheck) {
 	check.requireBucket(pb.Right_RIGHT_MANAGE, r.GetName())
 }
 
-// cancelTaskRule requires the same permission to cancel a restore as to start it, because canceling
-// drops the bucket.
+// cancelTaskRule requires the operate permission to cancel a task. Canceling a restore drops the
+// bucket being restored, so it requires the admin permission, as starting a restore does.
 func cancelTaskRule(r *pb.CancelTaskRequest, check *permissionCheck) {
 	if strings.HasPrefix(r.GetId(), "restore:") {
 		check.requireCluster(pb.Right_RIGHT_ADMIN)
@@ -143,7 +144,8 @@ func cancelTaskRule(r *pb.CancelTaskRequest, check *permissionCheck) {
 	check.requireCluster(pb.Right_RIGHT_OPERATE)
 }
 
-// activityRule requires the read permission for conflict samples, because they contain keys.
+// activityRule requires the view permission. A request for a sample of a bucket's conflicts
+// also needs the read permission on that bucket, because the reply contains item keys.
 func activityRule(r *pb.GetActivityRequest, check *permissionCheck) {
 	check.requireCluster(pb.Right_RIGHT_VIEW)
 	if bucket := r.GetConflicts().GetSampleBucket(); bucket != "" {
@@ -190,8 +192,9 @@ func uploadRule(u Upload, check *permissionCheck) {
 	check.require(Requirement{Right: u.Right, Bucket: bucket, BucketID: check.bucketID(bucket), AnyPartition: true})
 }
 
-// rules has an entry for each method of the client port, including session-only calls, and for each
-// protected HTTP path. Calls without an entry are denied.
+// rulesByMethod holds the permission rule for each gRPC method of the client port, for each call
+// that exists only inside a KV.Session stream, and for each protected HTTP route. Calls without an
+// entry are denied.
 var rules = map[string]rule{
 	pb.KV_Get_FullMethodName: requestRule(func(r *pb.GetRequest, check *permissionCheck) {
 		check.requirePartition(pb.Right_RIGHT_READ, r.GetBucket(), r.GetKey().GetPartitionKey())
@@ -244,7 +247,7 @@ var rules = map[string]rule{
 	pb.KV_Watch_FullMethodName: requestRule(func(r *pb.WatchRequest, check *permissionCheck) {
 		check.requirePrefix(pb.Right_RIGHT_READ, r.GetBucket(), r.GetPrefix())
 	}),
-	pb.KV_Session_FullMethodName: anyUser, // each call in a session is checked separately
+	pb.KV_Session_FullMethodName: anyUser, // each call on the stream is checked separately
 
 	pb.Transactions_Transact_FullMethodName: requestRule(transactRule),
 	pb.Transactions_TransactGet_FullMethodName: requestRule(func(r *pb.TransactGetRequest, check *permissionCheck) {
@@ -262,7 +265,7 @@ var rules = map[string]rule{
 	pb.Indexes_DropIndex_FullMethodName: requestRule(func(r *pb.DropIndexRequest, check *permissionCheck) {
 		check.requireBucket(pb.Right_RIGHT_MANAGE, r.GetBucket())
 	}),
-	pb.Indexes_ListIndexes_FullMethodName: anyUser, // definitions are bucket settings, which ListBuckets shows
+	pb.Indexes_ListIndexes_FullMethodName: anyUser, // ListBuckets shows index definitions to all users anyway
 
 	pb.Cluster_Ring_FullMethodName:        anyUser, // clients need the ring for routing
 	pb.Cluster_Sign_FullMethodName:        anyUser, // the handler checks the caller's certificate
@@ -311,7 +314,8 @@ var rules = map[string]rule{
 	pb.Cluster_ListRights_FullMethodName:     clusterRule(pb.Right_RIGHT_ADMIN),
 	pb.Cluster_ChangeKeys_FullMethodName:     clusterRule(pb.Right_RIGHT_ADMIN),
 
-	// An undo requires admin because it reveals item keys and brings back deleted data.
+	// An undo reverts items to their state in a backup. It requires admin because it reveals item
+	// keys and brings back deleted data.
 	pb.Cluster_StartUndo_FullMethodName:     clusterRule(pb.Right_RIGHT_ADMIN),
 	pb.Cluster_ListUndoItems_FullMethodName: clusterRule(pb.Right_RIGHT_ADMIN),
 
@@ -383,7 +387,7 @@ var rules = map[string]rule{
 	"DELETE /v1/buckets/{bucket}":                      anyUser,
 	"GET /v1/openapi.json":                             anyUser,
 
-	"POST /": anyUser, // the DynamoDB API, whose calls are also checked separately
+	"POST /": anyUser, // the DynamoDB API; each RPC that it makes is checked against its own rule
 }
 
 // Authorize returns a *DeniedError if user may not make a call. method is a full gRPC method name

@@ -14,7 +14,7 @@ import (
 type Peers interface {
 	// Alive reports whether another node is reachable.
 	Alive(ring.NodeID) bool
-	// PullAccess fetches another node's encoded Document.
+	// PullAccess fetches another node's encoded access list (see [Document]).
 	PullAccess(ctx context.Context, from ring.NodeID) ([]byte, error)
 }
 
@@ -26,16 +26,16 @@ type SyncerOptions struct {
 	Log     *slog.Logger
 }
 
-// Syncer makes the Documents of all nodes converge. Nodes advertise the fingerprints (hashes) of
-// their Documents, and the Syncer fetches and merges those that differ from the local one.
+// Syncer replicates the access list (see [Document]). Each node advertises a fingerprint (hash) of
+// its list. The Syncer fetches and merges the lists whose fingerprints differ from the local one.
 type Syncer struct {
 	opts    SyncerOptions
 	fetcher *propagation.Fetcher
 	mu      sync.Mutex
 	// fingerprints holds the fingerprint that each live node last advertised.
 	fingerprints map[ring.NodeID]uint64
-	// sharesDocument records whether a node's last fingerprint was nonzero, even if the node is
-	// down.
+	// sharesDocument records whether each node offers its access list to peers, which it signals
+	// with a nonzero fingerprint. Unlike fingerprints, this map keeps the nodes that are down.
 	sharesDocument map[ring.NodeID]bool
 }
 
@@ -46,11 +46,11 @@ func NewSyncer(o SyncerOptions) *Syncer {
 	return s
 }
 
-// Run fetches documents until ctx ends.
+// Run fetches and merges other nodes' access lists until ctx is done.
 func (s *Syncer) Run(ctx context.Context) { s.fetcher.Run(ctx) }
 
-// ObserveFingerprint records the fingerprint that another node advertised. A fingerprint of 0 means
-// that the node does not share its Document.
+// ObserveFingerprint records the access list hash that another node advertised. A fingerprint of 0
+// means that the node does not offer its access list to peers.
 func (s *Syncer) ObserveFingerprint(id ring.NodeID, fingerprint uint64) {
 	s.mu.Lock()
 	old := s.fingerprints[id]
@@ -61,8 +61,8 @@ func (s *Syncer) ObserveFingerprint(id ring.NodeID, fingerprint uint64) {
 	}
 }
 
-// SharesDocument reports whether a node shared its Document when it was last observed. known is
-// false if the node was never observed.
+// SharesDocument reports whether a node offers its access list to peers, according to the last
+// ObserveFingerprint call for that node. known is false if there has been no such call.
 func (s *Syncer) SharesDocument(id ring.NodeID) (shares, known bool) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -70,10 +70,10 @@ func (s *Syncer) SharesDocument(id ring.NodeID) (shares, known bool) {
 	return shares, known
 }
 
-// Fingerprint returns the fingerprint of the local Document.
+// Fingerprint returns the hash of the local access list.
 func (s *Syncer) Fingerprint() uint64 { return s.opts.Manager.Fingerprint() }
 
-// Peers returns the live nodes that share their Documents.
+// Peers returns the live nodes from which an access list can be fetched.
 func (s *Syncer) Peers() (peers []propagation.Peer) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -87,7 +87,7 @@ func (s *Syncer) Peers() (peers []propagation.Peer) {
 	return peers
 }
 
-// Fetch merges another node's Document into the local one.
+// Fetch fetches another node's access list and merges it into the local one.
 func (s *Syncer) Fetch(ctx context.Context, from ring.NodeID) error {
 	raw, err := s.opts.Peers.PullAccess(ctx, from)
 	if err != nil {

@@ -51,7 +51,7 @@ type loginThrottle struct {
 type failureRecord struct {
 	count         int
 	lastFailureAt time.Time
-	lastDigest    passwordDigest // of the most recent wrong password
+	lastDigest    passwordDigest // hash of the most recent wrong password
 }
 
 // passwordDigest is a salted hash that recognizes a repeated wrong password. The salt depends on

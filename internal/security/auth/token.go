@@ -24,7 +24,8 @@ const (
 	TokenPrefix = "slt1_"
 	// maxTokenLen exceeds the length of any valid token, in bytes.
 	maxTokenLen = 512
-	// tokenKeyGracePeriod is how long tokens remain valid after their key has been replaced.
+	// tokenKeyGracePeriod is how long a token remains valid after a key rotation has replaced the
+	// shared key that signed it.
 	tokenKeyGracePeriod = 5 * time.Minute
 	// MaxTokenTTL is the maximum lifetime of a token.
 	MaxTokenTTL = 366 * 24 * time.Hour
@@ -54,8 +55,9 @@ type Token struct {
 // tokenEncoding is strict so that a token has only one encoding and an altered token is invalid.
 var tokenEncoding = base64.RawURLEncoding.Strict()
 
-// macKeys holds the HMAC keys that are derived from one shared key. Each has its own purpose, so one
-// MAC of a token's claims reveals nothing about the others.
+// macKeys holds three HMAC keys that are derived from one shared key. They sign a token's claims to
+// produce the bearer token, the access key ID and the access key secret (see [AccessKey]). The keys
+// differ so that knowing one result, such as the public ID, does not reveal the others.
 type macKeys struct{ token, accessKeyID, accessKeySecret []byte }
 
 // deriveTokenKeys derives the HMAC keys for tokens from each shared key.
@@ -72,7 +74,7 @@ func (p *snapshot) acceptedKeys(now time.Time) []*macKeys {
 	return p.tokenKeys[:len(p.doc.keys.AcceptedKeys(now, tokenKeyGracePeriod))]
 }
 
-// sealToken returns the token for encoded claims.
+// signToken returns the text of a bearer token: payload (the encoded claims) followed by its MAC.
 func (k *macKeys) sealToken(payload []byte) secret.Text {
 	return secret.New(TokenPrefix + tokenEncoding.EncodeToString(slices.Concat(payload, computeMAC(k.token, payload))))
 }

@@ -64,6 +64,8 @@ type Issuers interface {
 
 // Options configure a Manager. All fields are required.
 type Options struct {
+	// Dir is the certificate directory. Cluster and Node are the names of the cluster and this
+	// node.
 	Dir, Cluster, Node string
 	// Hosts are the node's host names and IP addresses, for clients that verify host names.
 	Hosts   []string
@@ -85,7 +87,7 @@ type certState struct {
 	files      dirFiles
 	trust      identity.TrustPolicy
 	nodeCert   tls.Certificate
-	caExpires  time.Time   // see Validity.CAExpires
+	caExpires  time.Time   // earliest expiration among the CAs in nodeCert's chain
 	issuedAt   time.Time   // zero unless this node issued its own certificate
 	enrollment *enrollment // nil unless another node issued the certificate
 }
@@ -202,7 +204,7 @@ func (k *Manager) readDir() (files dirFiles, err error) {
 	return files, nil
 }
 
-// readSecretPair reads tls.crt and tls.key. Both results are nil if tls.crt does not exist.
+// readKubernetesKeyPair reads tls.crt and tls.key. Both results are nil if tls.crt does not exist.
 func readSecretPair(dir string) (cert, key []byte, err error) {
 	if cert, err = os.ReadFile(filepath.Join(dir, SecretCertFile)); errors.Is(err, os.ErrNotExist) {
 		return nil, nil, nil
@@ -219,7 +221,8 @@ func readSecretPair(dir string) (cert, key []byte, err error) {
 	return cert, key, nil
 }
 
-// needsIssuer reports whether the directory has neither a node certificate nor the CA key.
+// needsIssuer reports whether this node must get its certificate from another node, because the
+// directory has no ca.key, node.crt or node.key.
 func (f dirFiles) needsIssuer() bool { return f[1] == nil && f[2] == nil && f[3] == nil }
 
 // load builds a certState from the files, issuing or requesting a certificate if necessary.
@@ -297,7 +300,7 @@ func (k *Manager) newCertState(trust identity.TrustPolicy, pair identity.KeyPair
 	return m, err
 }
 
-// parseTrust returns a policy that trusts the given PEM-encoded CA certificates.
+// parseTrustPolicy returns a policy that trusts the given PEM-encoded CA certificates.
 func (k *Manager) parseTrust(authorities []byte) (identity.TrustPolicy, error) {
 	roots, err := identity.ParseCertificates(authorities)
 	if err != nil {

@@ -34,10 +34,10 @@ const (
 	// starts after two thirds of the lifetime, so the issuers may be unavailable for the last
 	// third.
 	issuedCertTTL = 90 * 24 * time.Hour
-	// MaxTokenTTL is the maximum lifetime of a join token. A join token contains a certificate,
-	// which issuers distinguish from a regular certificate by this short lifetime. The distinction
-	// matters when the requester has the name of a removed node: issuers then accept only a join
-	// token.
+	// MaxTokenTTL is the maximum lifetime of a join token, and thus of the certificate inside it.
+	// An issuer recognizes a join token's certificate by this short lifetime. It needs to, because
+	// a requester with the name of a removed node may enroll with a join token, but may not renew a
+	// regular certificate.
 	MaxTokenTTL = 7 * 24 * time.Hour
 	// signTimeout limits the signing exchange with one issuer.
 	signTimeout = 5 * time.Second
@@ -68,8 +68,8 @@ func (e *noIssuerError) Error() string {
 	return "failed to obtain a signed certificate from a node that holds ca.key: " + strings.Join(e.reasons, "; ")
 }
 
-// loadOrEnroll returns the stored enrollment or redeems the token. It returns nil if neither
-// exists.
+// loadOrEnroll returns the credentials that this node stored when it enrolled, or exchanges the
+// join token for new ones. It returns nil if there are no stored credentials and no token.
 func (k *Manager) loadOrEnroll(ctx context.Context, token []byte) (*enrollment, error) {
 	raw, err := k.opts.Store.Meta(ticketMetaKey)
 	if err != nil {
@@ -121,8 +121,9 @@ func (k *Manager) redeemJoinToken(ctx context.Context, token []byte) (*enrollmen
 	return &enrollment{ticket, hashToken(token)}, nil
 }
 
-// outdatedCAError means that the node's certificate is from a CA that no longer signs. Such a
-// certificate is not renewed, because a stolen one would otherwise survive CA rotation.
+// outdatedCAError means that the CA that signed the node's certificate has been replaced. The new
+// CA does not renew such a certificate. If it did, rotating the CA would not lock out the holder of
+// a stolen certificate.
 type outdatedCAError struct{ remedy string }
 
 // Error includes the remedy.
@@ -168,7 +169,8 @@ func (k *Manager) saveEnrollment(h *enrollment) error {
 	return nil
 }
 
-// validateTicket returns an error if t is for another cluster or node, or is not currently valid.
+// validateTicket returns an error if the certificate in t is for another cluster or node, or is not
+// currently valid.
 func (k *Manager) validateTicket(t identity.Ticket) error {
 	presented, err := identity.ParseCertificates(t.Cert)
 	if err != nil {
@@ -234,6 +236,8 @@ func (k *Manager) renewTicket(ctx context.Context, t identity.Ticket) (identity.
 	return t, failure
 }
 
+// renewTicketFrom asks the node at addr to renew the certificate in t. It returns t unchanged if no
+// renewal is due and the trusted CAs have not changed.
 func (k *Manager) renewTicketFrom(ctx context.Context, addr string, t identity.Ticket) (identity.Ticket, error) {
 	ctx, cancel := context.WithTimeout(ctx, signTimeout)
 	defer cancel()
@@ -294,7 +298,7 @@ func (k *Manager) verifyIssued(next identity.Ticket, trustedCAs []byte) error {
 	return nil
 }
 
-// dial opens a mutual TLS connection that presents the ticket's certificate and trusts its CAs.
+// dial opens a mutual TLS connection that presents the certificate in t and trusts the CAs in t.
 func (k *Manager) dial(ctx context.Context, addr string, t identity.Ticket) (net.Conn, *tlsconn.Layer, error) {
 	cert, err := tls.X509KeyPair(t.Cert, t.Key)
 	if err != nil {

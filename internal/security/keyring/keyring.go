@@ -87,8 +87,8 @@ func (r Ring) AcceptedKeys(now time.Time, grace time.Duration) Ring {
 	return r
 }
 
-// KeyRequired reports whether the oldest key has been active for at least grace. From then on,
-// nodes reject messages that are not protected by a shared key.
+// KeyRequired reports whether nodes must reject messages that are not protected by a shared key.
+// That is the case once the oldest key has been active for the grace period.
 func (r Ring) KeyRequired(now time.Time, grace time.Duration) bool {
 	return len(r) > 0 && !r[len(r)-1].activatesAt().Add(grace).After(now)
 }

@@ -46,8 +46,8 @@ type Conn struct {
 // HandshakeRecordType is the first byte that a client sends in a TLS handshake.
 const HandshakeRecordType = 0x16
 
-// Accept detects whether an inbound connection uses TLS and, if so, completes the handshake. Reads
-// and writes are limited only by the deadline of raw.
+// Accept detects whether an inbound connection uses TLS and, if so, completes the handshake. It
+// sets no I/O timeout, so the caller should set a deadline on raw.
 func (l *Layer) Accept(raw net.Conn) (*Conn, error) {
 	c, err := l.accept(raw)
 	if err != nil {

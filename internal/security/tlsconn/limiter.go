@@ -31,8 +31,8 @@ func NewHandshakeLimiter(maxConcurrent int, maxWait time.Duration, onRejected fu
 	return &HandshakeLimiter{sem: make(chan struct{}, maxConcurrent), maxWait: maxWait, onRejected: onRejected}
 }
 
-// serverHandshake runs a server-side handshake. If b is nil, only the connection's deadline
-// applies.
+// serverHandshake runs a server-side TLS handshake within the concurrency limit. A nil limiter
+// starts the handshake immediately.
 func (b *HandshakeLimiter) serverHandshake(raw net.Conn, config *tls.Config) (*Conn, error) {
 	if b == nil {
 		return handshake(context.Background(), tls.Server(raw, config))

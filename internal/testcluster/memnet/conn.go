@@ -126,10 +126,10 @@ func (l *listener) Addr() net.Addr { return net.TCPAddrFromAddrPort(l.addr) }
 // conn is one end of a connection.
 type conn struct {
 	network       *Network
-	link          link // outgoing direction
+	link          link // network path from this end to the remote end
 	local, remote netip.AddrPort
 	in, out       *stream
-	filter        Filter // may be nil
+	filter        Filter // intercepts writes; may be nil
 	once          sync.Once
 }
 

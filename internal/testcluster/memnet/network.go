@@ -96,7 +96,7 @@ func (n *Network) UpdateLink(from, to string, change func(*LinkState)) {
 	n.wake()
 }
 
-// wake wakes all goroutines waiting for a link. The caller must hold n.mu.
+// notifyLinkChanged wakes all goroutines waiting for a link. The caller must hold n.mu.
 func (n *Network) wake() {
 	close(n.linkChanged)
 	n.linkChanged = make(chan struct{})

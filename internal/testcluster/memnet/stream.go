@@ -20,9 +20,9 @@ type stream struct {
 	chunks                      []chunk
 	bufferedBytes               int
 	lastArrival                 time.Time     // arrival time of the newest chunk; keeps FIFO order
-	closeErr                    error         // returned after the last chunk; nil while open
-	resetErr                    error         // returned immediately to both ends
-	readerClosed                bool          // writes are discarded
+	closeErr                    error         // nil until the writer closes; reads return it after the last chunk
+	resetErr                    error         // set by a connection reset; all reads and writes then return it
+	readerClosed                bool          // the reader has closed, so writes are discarded
 	wake                        chan struct{} // closed and replaced to wake readers and writers
 	readDeadline, writeDeadline time.Time     // zero means no deadline
 }
