@@ -18,6 +18,9 @@ type ChangeRequest struct {
 	IsRetry bool
 	// Explain requests a trace of the messages to the replicas (see Trace).
 	Explain bool
+	// PreferPrimary makes DispatchChange try the item's primary owner first (see routeViaPrimary),
+	// even if this node is an owner.
+	PreferPrimary bool
 
 	allowNonOwner bool // lets a node that does not own the item coordinate the change
 }

@@ -144,6 +144,26 @@ func (c *Coordinator) Route(item causal.ItemKey, group int, strict bool) Route {
 	return r
 }
 
+// routeViaPrimary reorders a strict route so that it starts with the primary owner: the first healthy
+// owner in the preference list that is in this node's datacenter. Nodes that write one item
+// concurrently then share a Paxos proposer, instead of preempting each other's ballots. Correctness
+// does not depend on their agreeing on the primary.
+func (c *Coordinator) routeViaPrimary(r Route) Route {
+	pl := r.cachedPlacement
+	distance := c.datacenterDistanceFunc(pl.epoch)
+	for _, id := range pl.nodes[:pl.numOwners] {
+		if id == c.self {
+			break
+		}
+		if i := slices.Index(r.HealthyNodes, id); i >= 0 && distance(id) == 0 {
+			r.HealthyNodes[0], r.HealthyNodes[i] = id, r.HealthyNodes[0]
+			r.LocalFallback, r.IsOwner = r.IsOwner, false // an owner tries itself after the healthy nodes
+			break
+		}
+	}
+	return r
+}
+
 // buildRoute builds a Route from the owners in the allowed set, followed by the fallbacks.
 func (c *Coordinator) buildRoute(pl *placement, allowed quorum.ReplicaSet, strict bool) Route {
 	owner := pl.selfIndex >= 0 && pl.selfIndex < pl.numOwners

@@ -330,6 +330,29 @@ func TestRouteDuringRebalance(t *testing.T) {
 	})
 }
 
+func TestRoutesAgreeOnPrimary(t *testing.T) {
+	bubble(t, func(t *testing.T) {
+		m := newFakeRebalance(t, 8, 5, 2, 1)
+		primaries := map[ring.NodeID]bool{}
+		for _, n := range m.nodes {
+			plain := n.coord.Route(m.item, 3, true)
+			route := n.coord.routeViaPrimary(n.coord.Route(m.item, 3, true))
+			if route.IsOwner {
+				primaries[n.id] = true
+			} else {
+				primaries[route.HealthyNodes[0]] = true
+			}
+			if (route.IsOwner || route.LocalFallback) != plain.IsOwner ||
+				len(only(m.named(plain.HealthyNodes), m.named(route.HealthyNodes))) > 0 {
+				t.Errorf("%v: %+v has different coordinators than %+v", n.id, route, plain)
+			}
+		}
+		if len(primaries) != 1 {
+			t.Errorf("the nodes chose %d primaries", len(primaries))
+		}
+	})
+}
+
 // TestRebalanceSplitsPartitions: an item's owners in the next layout are those of the part that it falls into.
 func TestRebalanceSplitsPartitions(t *testing.T) {
 	bubble(t, func(t *testing.T) {

@@ -27,6 +27,14 @@ type conditionalWrite struct {
 	coordinator.Change
 }
 
+type contendedKey struct{}
+
+// WithContention returns a context for in-process Change calls on an item that other nodes are
+// probably writing too. Such calls go to one common coordinator, at the cost of a network hop.
+func WithContention(ctx context.Context) context.Context {
+	return context.WithValue(ctx, contendedKey{}, true)
+}
+
 // Change performs a conditional write in a linearizable bucket. It validates the request, then
 // coordinates it locally or forwards it to an owner of the item.
 func (s *Service) Change(ctx context.Context, req *pb.ChangeRequest) (*pb.ChangeResponse, error) {
@@ -48,7 +56,9 @@ func (s *Service) startChange(ctx context.Context, req *pb.ChangeRequest, done f
 		return
 	}
 	f := &changeForwarder{forwarder: forwarder{s}, request: req}
-	s.coordinator.DispatchChange(ctx, ch.request(req.GetAgain()), ch.bucket.N, f,
+	change := ch.request(req.GetAgain())
+	change.PreferPrimary = ctx.Value(contendedKey{}) != nil
+	s.coordinator.DispatchChange(ctx, change, ch.bucket.N, f,
 		func(res coordinator.ChangeResult, err error) {
 			if f.response != nil {
 				done(f.response, nil)
