@@ -6,15 +6,25 @@ import (
 	"errors"
 	"slices"
 	"sync"
+	"time"
 
 	"github.com/starling-db/starling/client"
+	"github.com/starling-db/starling/internal/workers"
 	"github.com/starling-db/starling/node/dynamodb/attr"
+	"github.com/starling-db/starling/node/kv"
 )
 
 const (
 	maxQueuedWrites = 1024
 	// maxGroupBytes limits the total size of the intermediate items that one group commit computes.
 	maxGroupBytes = 1 << 20
+	// An item counts as contended for contentionPeriod after a compare-and-set on it fails. A leader
+	// then waits commitDelay for more writes to join its group, because fewer commits conflict less.
+	contentionPeriod  = 250 * time.Millisecond
+	commitDelay       = 8 * time.Millisecond
+	maxContendedItems = 256
+	// immediateRetries is how often a leader retries a failed compare-and-set before it backs off.
+	immediateRetries = 2
 )
 
 // writeQueues implements group commit for read-modify-write requests, which would otherwise keep
@@ -27,6 +37,8 @@ const (
 type writeQueues struct {
 	mu     sync.Mutex
 	queues map[queueKey][]*queuedWrite
+	// lastConflict holds the time of the latest failed compare-and-set on each contended item.
+	lastConflict map[itemID]time.Time
 }
 
 // queueKey includes the access key, because the leader reads and writes with its own permissions.
@@ -87,6 +99,22 @@ func (q *writeQueues) finish(key queueKey, n int) {
 	q.queues[key] = slices.Delete(queue, 0, n)
 }
 
+// recordConflict marks an item as contended. If too many items are marked, it forgets the others.
+func (q *writeQueues) recordConflict(item itemID, now time.Time) {
+	q.mu.Lock()
+	defer q.mu.Unlock()
+	if q.lastConflict == nil || len(q.lastConflict) == maxContendedItems {
+		q.lastConflict = map[itemID]time.Time{}
+	}
+	q.lastConflict[item] = now
+}
+
+func (q *writeQueues) isContended(item itemID, now time.Time) bool {
+	q.mu.Lock()
+	defer q.mu.Unlock()
+	return now.Sub(q.lastConflict[item]) < contentionPeriod
+}
+
 // readModifyWrite executes w atomically. It can outlast ctx by the timeout of one group commit.
 func (r *request) readModifyWrite(ctx context.Context, w *itemWrite) (itemChange, error) {
 	key := queueKey{w.id(), r.accessKeyID}
@@ -106,6 +134,10 @@ var errContended = errorf(throttled, "too many concurrent writes to this item")
 func (r *request) leadGroup(ctx context.Context, key queueKey) {
 	group := r.queues.waiting(key)[:1]
 	defer func() { r.queues.finish(key, len(group)) }()
+	if r.queues.isContended(key.itemID, time.Now()) {
+		ctx = kv.WithContention(ctx)
+		workers.Sleep(ctx, commitDelay)
+	}
 	if ctx.Err() != nil {
 		group[0].err = errContended
 		return
@@ -125,7 +157,8 @@ func (r *request) leadGroup(ctx context.Context, key queueKey) {
 			}
 			return
 		}
-		if !pauseAfterConflict(ctx, attempt) {
+		r.queues.recordConflict(key.itemID, time.Now())
+		if attempt >= immediateRetries && !pauseAfterConflict(ctx, attempt-immediateRetries) {
 			group[0].err = errContended
 			return
 		}
