@@ -48,7 +48,7 @@ type WatermarkUpdate struct {
 type Round struct {
 	// LowWatermark is the timestamp to which a successful round advances the low watermarks.
 	LowWatermark causal.HLC
-	parts        []*partitionState
+	partitions   []*partitionState
 	// requestedPartitions lists, for each coordinator, the partitions in the CloseTimestamp request
 	// sent to it. The coordinator's reply refers to partitions by their index in this list.
 	requestedPartitions map[ring.NodeID][]*partitionState
@@ -82,7 +82,7 @@ func NewRound(lowWatermark causal.HLC, parts []RoundParticipants) *Round {
 				p.pendingPairs[sortedPair(a, b)] = true
 			}
 		}
-		r.parts = append(r.parts, p)
+		r.partitions = append(r.partitions, p)
 	}
 	return r
 }
@@ -99,7 +99,7 @@ func sortedPair(a, b ring.NodeID) [2]ring.NodeID {
 func (r *Round) Coordinators() []ring.NodeID {
 	seen := make(map[ring.NodeID]bool)
 	var out []ring.NodeID
-	for _, p := range r.parts {
+	for _, p := range r.partitions {
 		for _, id := range p.Coordinators {
 			if !seen[id] {
 				seen[id] = true
@@ -117,7 +117,7 @@ func (r *Round) Coordinators() []ring.NodeID {
 func (r *Round) PartitionsToClose(id ring.NodeID) []GroupPartition {
 	var out []GroupPartition
 	r.requestedPartitions[id] = nil
-	for _, p := range r.coordinatedBy(id) {
+	for _, p := range r.partitionsCoordinatedBy(id) {
 		if p.failure == "" {
 			r.requestedPartitions[id] = append(r.requestedPartitions[id], p)
 			out = append(out, p.GroupPartition)
@@ -126,9 +126,9 @@ func (r *Round) PartitionsToClose(id ring.NodeID) []GroupPartition {
 	return out
 }
 
-func (r *Round) coordinatedBy(id ring.NodeID) []*partitionState {
+func (r *Round) partitionsCoordinatedBy(id ring.NodeID) []*partitionState {
 	var out []*partitionState
-	for _, p := range r.parts {
+	for _, p := range r.partitions {
 		if slices.Contains(p.Coordinators, id) {
 			out = append(out, p)
 		}
@@ -148,9 +148,9 @@ func (p *partitionState) failf(format string, args ...any) {
 func (r *Round) OnTimestampClosed(id ring.NodeID, name string, reply *pb.AttestReply, err error) {
 	parts := r.requestedPartitions[id]
 	if err != nil {
-		parts = r.coordinatedBy(id)
+		parts = r.partitionsCoordinatedBy(id)
 	} else if len(reply.GetFloors()) != len(parts) || reply.GetProcess() == 0 {
-		parts = r.coordinatedBy(id)
+		parts = r.partitionsCoordinatedBy(id)
 		err = fmt.Errorf("%w: the reply covers %d partitions, expected %d",
 			ErrInvalidMessage, len(reply.GetFloors()), len(parts))
 	}
@@ -191,7 +191,7 @@ func (r *Round) PairsToSync() []OwnerPair {
 		n int
 	}
 	byPair := make(map[pairKey][]int)
-	for _, p := range r.parts {
+	for _, p := range r.partitions {
 		r.failUnlessAllClosed(p)
 		if p.failure != "" {
 			continue
@@ -232,7 +232,7 @@ func (r *Round) failUnlessAllClosed(p *partitionState) {
 // could not be repaired.
 func (r *Round) OnSynced(pair OwnerPair, unresolved []uint32, err error) {
 	isUnresolved := toSet(unresolved)
-	for _, p := range r.parts {
+	for _, p := range r.partitions {
 		if _, ok := slices.BinarySearch(pair.Partitions, p.Partition); !ok || p.Group != pair.Group {
 			continue
 		}
@@ -251,7 +251,7 @@ func (r *Round) OnSynced(pair OwnerPair, unresolved []uint32, err error) {
 // the coordinator's current process ID, which changes on every restart. If the coordinator has
 // restarted or is unreachable, the round fails for all of that coordinator's partitions.
 func (r *Round) FailIfRestarted(id ring.NodeID, name string, process uint64, err error) {
-	for _, p := range r.coordinatedBy(id) {
+	for _, p := range r.partitionsCoordinatedBy(id) {
 		switch {
 		case err != nil:
 			p.failf("%s became unreachable: %v", name, err)
@@ -265,7 +265,7 @@ func (r *Round) FailIfRestarted(id ring.NodeID, name string, process uint64, err
 // FailIfRestarted has been called for every coordinator.
 func (r *Round) WatermarkUpdates() []WatermarkUpdate {
 	byNode := make(map[ring.NodeID]*WatermarkUpdate)
-	for _, p := range r.parts {
+	for _, p := range r.partitions {
 		r.failUnlessAllClosed(p)
 		if p.failure == "" && len(p.pendingPairs) > 0 {
 			p.failf("anti-entropy did not compare all replicas of the partition")
@@ -294,7 +294,7 @@ func (r *Round) WatermarkUpdates() []WatermarkUpdate {
 // Failures returns the failure reason of each partition for which the round failed.
 func (r *Round) Failures() map[GroupPartition]string {
 	out := make(map[GroupPartition]string)
-	for _, p := range r.parts {
+	for _, p := range r.partitions {
 		if p.failure != "" {
 			out[p.GroupPartition] = p.failure
 		}

@@ -217,7 +217,7 @@ func (r *Runner) runSession(
 	}
 	defer permit.Release()
 	sess := &session{
-		opts: &r.opts, slot: permit, peer: id, plan: r.opts.Planner.Plan(id), scope: scope,
+		opts: &r.opts, concurrencySlot: permit, peer: id, plan: r.opts.Planner.Plan(id), scope: scope,
 		partitionStartOffset: r.random(), scheduled: scheduled,
 		CompareResponse: new(pb.CompareResponse),
 	}

@@ -44,7 +44,7 @@ func (s Scope) isFullRepair() bool {
 // requestOverheadBytes is the fixed cost of one anti-entropy request and its local reads, expressed
 // in bytes. session.yield charges this cost, plus the bytes transferred, to the budget that
 // throttles background work.
-const stepCostBytes = 4 << 10
+const requestOverheadBytes = 4 << 10
 
 // errWindowClosed stops a scheduled session when the repair window (the time of day in which
 // background repair may run) ends.
@@ -58,9 +58,9 @@ func (sess *session) yield(ctx context.Context) error {
 	if sess.scope.Group == 0 {
 		return nil
 	}
-	cost := stepCostBytes + int(sess.Bytes-sess.chargedBytes)
+	cost := requestOverheadBytes + int(sess.Bytes-sess.chargedBytes)
 	sess.chargedBytes = sess.Bytes
-	if err := sess.slot.Yield(ctx, cost); err != nil {
+	if err := sess.concurrencySlot.Yield(ctx, cost); err != nil {
 		return err
 	}
 	if sess.scheduled && !sess.opts.Budget.InRepairWindow() {

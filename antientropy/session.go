@@ -66,11 +66,11 @@ func (s Scope) exceedsPlan(plan SyncPlan) bool {
 
 // session is the initiator's state for one anti-entropy session with another owner.
 type session struct {
-	opts  *Options
-	slot  *budget.SessionSlot
-	peer  ring.NodeID
-	plan  SyncPlan
-	scope Scope
+	opts            *Options
+	concurrencySlot *budget.SessionSlot
+	peer            ring.NodeID
+	plan            SyncPlan
+	scope           Scope
 	// partitionStartOffset is a random number that selects which differing partition is repaired first. If
 	// several nodes repair the same replica, they therefore start at different partitions.
 	partitionStartOffset uint64

@@ -54,9 +54,9 @@ type Clock struct {
 	now       func() time.Time
 	maxOffset time.Duration
 
-	mu    sync.Mutex // guards latestTimestamp and bound; never held while calling now or blocking
-	last  HLC        // highest timestamp issued or observed
-	bound HLC        // persisted upper limit on issued timestamps
+	mu              sync.Mutex // guards latestTimestamp and bound; never held while calling now or blocking
+	latestTimestamp HLC        // highest timestamp issued or observed
+	bound           HLC        // persisted upper limit on issued timestamps
 }
 
 // NewClock returns a clock that reads the wall time from now, which must be safe for concurrent
@@ -64,7 +64,7 @@ type Clock struct {
 // bound persisted by the previous process, or zero for a new node. [Clock.Now] fails until
 // [Clock.RaiseBound] sets a higher bound.
 func NewClock(now func() time.Time, maxOffset time.Duration, bound HLC) *Clock {
-	return &Clock{now: now, maxOffset: maxOffset, last: bound, bound: bound}
+	return &Clock{now: now, maxOffset: maxOffset, latestTimestamp: bound, bound: bound}
 }
 
 // Now returns a timestamp greater than all earlier ones. If that timestamp would exceed the
@@ -85,12 +85,12 @@ func (c *Clock) NowAfter(h HLC) (HLC, error) {
 func (c *Clock) next(wallTime time.Time, after HLC) (HLC, error) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	lowerBound := max(c.last, after)
+	lowerBound := max(c.latestTimestamp, after)
 	h := max(lowerBound.Next(), NewHLC(wallTime.UnixMilli(), 0))
 	if h > c.bound || h == lowerBound {
 		return 0, &BoundError{Wanted: h, Bound: c.bound}
 	}
-	c.last = h
+	c.latestTimestamp = h
 	return h, nil
 }
 
@@ -108,7 +108,7 @@ func (c *Clock) Observe(h HLC) error {
 	}
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	c.last = max(c.last, h)
+	c.latestTimestamp = max(c.latestTimestamp, h)
 	return nil
 }
 
@@ -123,7 +123,7 @@ func (c *Clock) checkOffset(h HLC, wallTime time.Time) error {
 func (c *Clock) Latest() HLC {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	return c.last
+	return c.latestTimestamp
 }
 
 // Peek returns the greater of [Clock.Latest] and the wall time, without issuing a timestamp. It

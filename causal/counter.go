@@ -111,7 +111,7 @@ func (s tallySet) join(o tallySet) tallySet {
 		case 1:
 			joined, b = append(joined, b[0]), b[1:]
 		default:
-			joined, a, b = append(joined, laterTally(a[0], b[0])), a[1:], b[1:]
+			joined, a, b = append(joined, newerTally(a[0], b[0])), a[1:], b[1:]
 		}
 	}
 	return tallySet{s.fold, append(append(joined, a...), b...)}
@@ -119,7 +119,7 @@ func (s tallySet) join(o tallySet) tallySet {
 
 // newerTally returns the newer of two running totals from the same writer, by sequence number. The
 // total breaks ties, so that replicas agree even if a faulty client reuses a sequence number.
-func laterTally(a, b Tally) Tally {
+func newerTally(a, b Tally) Tally {
 	if cmp.Or(cmp.Compare(a.Sequence, b.Sequence), cmp.Compare(a.Total, b.Total)) < 0 {
 		return b
 	}

@@ -42,12 +42,12 @@ func DecodePast(b []byte) (p Past, rest []byte, err error) {
 func DecodeState(b []byte) (State, error) {
 	d := decoder{errLabel: "state", b: b}
 	format := d.byte()
-	if d.err == nil && format != formatState && format != formatGCThreshold {
+	if d.err == nil && format != formatState && format != formatStateWithGCThreshold {
 		d.pos = 0
-		d.fail(fmt.Sprintf("unsupported format %d (expected %d or %d)", format, formatState, formatGCThreshold))
+		d.fail(fmt.Sprintf("unsupported format %d (expected %d or %d)", format, formatState, formatStateWithGCThreshold))
 	}
 	s := State{Floor: HLC(d.uvarint())}
-	if format == formatGCThreshold {
+	if format == formatStateWithGCThreshold {
 		delta := HLC(d.uvarint())
 		if d.err == nil && delta >= s.Floor {
 			d.fail("tombstone GC threshold must be greater than zero")
@@ -264,7 +264,7 @@ func (d *decoder) version(v *Version) {
 			d.fail("a tombstone or a linearizable item cannot have a TTL update")
 		}
 	}
-	if flags&flagPast != 0 {
+	if flags&flagCausalHistory != 0 {
 		v.Past = d.past()
 	}
 	if flags&flagPaxosMeta != 0 {
@@ -285,7 +285,7 @@ func (d *decoder) version(v *Version) {
 // the join of all histories, which takes O(n log n) time. Pairwise comparison would let a malicious
 // sender force O(n²) work.
 func allConcurrent(vs []Version) bool {
-	seen := joinPasts(vs, false)
+	seen := joinHistories(vs, false)
 	for i := range vs {
 		if seen.Covers(vs[i].Dot) || seen.HasRequestID(vs[i].RequestID) {
 			return false

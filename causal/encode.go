@@ -23,12 +23,12 @@ import (
 // replicas can compare states bytewise and invalid data is detected.
 
 const (
-	formatState       = 1 // format byte of a state whose tombstone GC threshold is zero
-	formatGCThreshold = 2 // format byte of a state that stores a tombstone GC threshold
-	dotSize           = 16
-	requestIDSize     = 16
-	hlcSize           = 8
-	paxosMetaSize     = 16 + 8 + 8 + 8 // bytes of a PaxosMeta without its RejectedIDs
+	formatState                = 1 // format byte of a state whose tombstone GC threshold is zero
+	formatStateWithGCThreshold = 2 // format byte of a state that stores a tombstone GC threshold
+	dotSize                    = 16
+	requestIDSize              = 16
+	hlcSize                    = 8
+	paxosMetaSize              = 16 + 8 + 8 + 8 // bytes of a PaxosMeta without its RejectedIDs
 	// minVersionSize is the size of a tombstone without optional fields.
 	minVersionSize = 1 + dotSize
 )
@@ -44,7 +44,7 @@ const (
 	flagTombstone = 1 << iota
 	flagRequestID
 	flagExpires
-	flagPast // the version has a causal history
+	flagCausalHistory // the version has a causal history
 	flagPaxosMeta
 	flagTouched // the version has the timestamp of a TTL update
 	flagTransaction
@@ -66,7 +66,7 @@ func (v *Version) flags() byte {
 		f |= flagTouched
 	}
 	if !v.Past.IsZero() {
-		f |= flagPast
+		f |= flagCausalHistory
 	}
 	if v.Paxos != nil {
 		f |= flagPaxosMeta
@@ -144,7 +144,7 @@ func AppendState(dst []byte, s State) []byte {
 	if s.PurgeLevel == 0 {
 		dst = binary.AppendUvarint(append(dst, formatState), uint64(s.Floor))
 	} else {
-		dst = binary.AppendUvarint(append(dst, formatGCThreshold), uint64(s.Floor))
+		dst = binary.AppendUvarint(append(dst, formatStateWithGCThreshold), uint64(s.Floor))
 		dst = binary.AppendUvarint(dst, uint64(s.Floor-s.PurgeLevel))
 	}
 	dst = binary.AppendUvarint(dst, uint64(len(s.Versions)))

@@ -77,7 +77,7 @@ func TestExpiredBoundary(t *testing.T) {
 
 // Expiry is the reader's view: what replicas compare, and what a context covers, does not know of it.
 func TestExpiredVersionIsRetained(t *testing.T) {
-	const now = HLC(100 << counterBits)
+	const now = HLC(100 << logicalCounterBits)
 	expired := ver(1, 10, 1, Past{})
 	expired.ExpiresAt = 20
 	live := ver(2, 30, 2, Past{})

@@ -6,8 +6,8 @@ import (
 )
 
 const (
-	counterBits  = 16
-	maxHLCMillis = 1<<48 - 1
+	logicalCounterBits = 16
+	maxHLCMillis       = 1<<48 - 1
 )
 
 // HLC is a hybrid logical clock timestamp. The upper 48 bits hold Unix milliseconds, and the lower
@@ -22,11 +22,11 @@ const MaxHLC = HLC(1<<64 - 1)
 // unsigned 48-bit range.
 func NewHLC(ms int64, counter uint16) HLC {
 	ms = min(max(ms, 0), maxHLCMillis)
-	return HLC(ms)<<counterBits | HLC(counter)
+	return HLC(ms)<<logicalCounterBits | HLC(counter)
 }
 
 // Millis returns the physical part of h, in Unix milliseconds.
-func (h HLC) Millis() int64 { return int64(h >> counterBits) }
+func (h HLC) Millis() int64 { return int64(h >> logicalCounterBits) }
 
 // Counter returns the logical counter, which orders timestamps within one millisecond.
 func (h HLC) Counter() uint16 { return uint16(h) }

@@ -98,51 +98,51 @@ func (s State) withTransaction(now HLC, written bool, l *Lock) State {
 // The kind determines which bracketed groups are present: none for lockKindNone, the first for
 // lockKindCheck, the first two for lockKindDelete, and all three for lockKindPut.
 const (
-	kindUnlocked = iota // the item has no lock
-	kindCheck           // locked by a transaction that only checks a condition
-	kindDelete          // locked, with a pending delete
-	kindPut             // locked, with a pending put
+	lockKindNone   = iota // the item has no lock
+	lockKindCheck         // locked by a transaction that only checks a condition
+	lockKindDelete        // locked, with a pending delete
+	lockKindPut           // locked, with a pending put
 )
 
-func (t *TransactionMeta) kind() byte {
+func (t *TransactionMeta) lockKind() byte {
 	switch {
 	case t.Lock == nil:
-		return kindUnlocked
+		return lockKindNone
 	case t.Lock.Pending == nil:
-		return kindCheck
+		return lockKindCheck
 	case t.Lock.Pending.Tombstone:
-		return kindDelete
+		return lockKindDelete
 	}
-	return kindPut
+	return lockKindPut
 }
 
 func (t *TransactionMeta) size() int {
-	n, kind := hlcSize+2, t.kind()
-	if kind >= kindCheck {
+	n, kind := hlcSize+2, t.lockKind()
+	if kind >= lockKindCheck {
 		n += len(t.Lock.Record) + requestIDSize
 	}
-	if kind >= kindDelete {
+	if kind >= lockKindDelete {
 		n += hlcSize
 	}
-	if kind == kindPut {
+	if kind == lockKindPut {
 		n += hlcSize + uvarintSize(uint64(len(t.Lock.Pending.Value))) + len(t.Lock.Pending.Value)
 	}
 	return n
 }
 
 func appendTransactionMeta(dst []byte, t *TransactionMeta) []byte {
-	written, kind := byte(0), t.kind()
+	written, kind := byte(0), t.lockKind()
 	if t.Written {
 		written = 1
 	}
 	dst = append(binary.BigEndian.AppendUint64(dst, uint64(t.Changed)), written, kind)
-	if kind >= kindCheck {
+	if kind >= lockKindCheck {
 		dst = append(append(dst, t.Lock.Record[:]...), t.Lock.Attempt[:]...)
 	}
-	if kind >= kindDelete {
+	if kind >= lockKindDelete {
 		dst = binary.BigEndian.AppendUint64(dst, uint64(t.Lock.Pending.FencingToken))
 	}
-	if kind == kindPut {
+	if kind == lockKindPut {
 		w := t.Lock.Pending
 		dst = binary.BigEndian.AppendUint64(dst, uint64(w.ExpiresAt))
 		dst = append(binary.AppendUvarint(dst, uint64(len(w.Value))), w.Value...)
@@ -152,17 +152,17 @@ func appendTransactionMeta(dst []byte, t *TransactionMeta) []byte {
 
 func (d *decoder) transactionMeta() *TransactionMeta {
 	changed, written, kind := HLC(d.uint64()), d.byte(), d.byte()
-	if changed == 0 || written > 1 || kind > kindPut {
+	if changed == 0 || written > 1 || kind > lockKindPut {
 		d.fail("invalid transaction state")
 	}
 	t := &TransactionMeta{Changed: changed, Written: written == 1}
-	if kind >= kindCheck {
+	if kind >= lockKindCheck {
 		t.Lock = &Lock{Record: d.requestID(), Attempt: d.requestID()}
 	}
-	if kind >= kindDelete {
-		t.Lock.Pending = &PendingWrite{Tombstone: kind == kindDelete, FencingToken: HLC(d.uint64())}
+	if kind >= lockKindDelete {
+		t.Lock.Pending = &PendingWrite{Tombstone: kind == lockKindDelete, FencingToken: HLC(d.uint64())}
 	}
-	if kind == kindPut {
+	if kind == lockKindPut {
 		t.Lock.Pending.ExpiresAt = HLC(d.uint64())
 		t.Lock.Pending.Value = d.take(d.listLen(1))
 	}

@@ -173,11 +173,11 @@ func (s State) hasPurged(v *Version, local State) bool {
 // check. It returns false if the replica with the state other must have overwritten or deleted v
 // and then purged the evidence (see hasPurged).
 func survivesGC(v *Version, local, other State) bool {
-	return !other.hasPurged(v, local) || indexOf(other.Versions, v.Dot) >= 0
+	return !other.hasPurged(v, local) || indexOfDot(other.Versions, v.Dot) >= 0
 }
 
 // indexOfDot returns the index of the version with dot d in the sorted list vs, or -1.
-func indexOf(vs []Version, d Dot) int {
+func indexOfDot(vs []Version, d Dot) int {
 	i, found := slices.BinarySearchFunc(vs, d, func(v Version, d Dot) int { return v.Dot.Compare(d) })
 	if !found {
 		return -1

@@ -110,10 +110,10 @@ func TestDeleteRepeatedByOneWhoMissedIt(t *testing.T) {
 	ahead, later := Mint(Siblings, done, 3, 30, Write{RequestID: rid(3), Value: []byte("later")})
 	again, _ := Mint(Siblings, behind, 4, 40, Write{Context: ahead.OverwriteContext(rid(2)), RequestID: rid(2), Tombstone: true})
 	for _, merged := range []State{Merge(Siblings, ahead, again), Merge(Siblings, again, ahead)} {
-		if len(merged.Versions) != 2 || indexOf(merged.Versions, later.Dot) < 0 {
+		if len(merged.Versions) != 2 || indexOfDot(merged.Versions, later.Dot) < 0 {
 			t.Errorf("the value written after the delete is gone: %v", merged)
 		}
-		if indexOf(merged.Versions, old.Dot) >= 0 {
+		if indexOfDot(merged.Versions, old.Dot) >= 0 {
 			t.Errorf("what was deleted is back: %v", merged)
 		}
 	}

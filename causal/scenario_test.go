@@ -166,7 +166,7 @@ func TestInterleavedWritersDontExplode(t *testing.T) {
 	for n := 1; n <= 100; n++ {
 		// Each writer has seen its own writes only, whole as they are.
 		r.put(HLC(10*n), n, ctx[n%2])
-		mine := indexOf(r.Versions, Dot{r.actor, HLC(10 * n)})
+		mine := indexOfDot(r.Versions, Dot{r.actor, HLC(10 * n)})
 		ctx[n%2] = saw(r.Versions[mine])
 		if len(r.Versions) > 2 {
 			t.Fatalf("%d siblings after %d writes of two clients", len(r.Versions), n)

@@ -65,10 +65,10 @@ func TestSealerRejectsCorruption(t *testing.T) {
 	}
 	// Well sealed, by somebody who knows the cluster id, and wrong all the same.
 	for name, body := range map[string][]byte{
-		"no past":           {formatContext},
-		"the zero past":     {formatContext, 0, 0},
-		"bytes left over":   append(AppendPast([]byte{formatContext}, testPast), 0),
-		"a claim of plenty": {formatContext, 0xff, 0xff, 0xff, 0xff, 0x7f},
+		"no past":           {contextTokenFormat},
+		"the zero past":     {contextTokenFormat, 0, 0},
+		"bytes left over":   append(AppendPast([]byte{contextTokenFormat}, testPast), 0),
+		"a claim of plenty": {contextTokenFormat, 0xff, 0xff, 0xff, 0xff, 0x7f},
 	} {
 		tag := testSealer.keys[0].tag(testItem, body)
 		_, err := testSealer.Open(testItem, append(body, tag[:]...))
@@ -82,7 +82,7 @@ func TestSealerRejectsCorruption(t *testing.T) {
 func FuzzSealerOpen(f *testing.F) {
 	f.Add(testSealer.Seal(testItem, testPast))
 	f.Add([]byte{})
-	f.Add([]byte{formatContext})
+	f.Add([]byte{contextTokenFormat})
 	f.Add(bytes.Repeat([]byte{0xff}, 40))
 	f.Fuzz(func(t *testing.T, b []byte) {
 		// As it came, and as the body of a token with a true tag, to get behind the seal.
@@ -91,7 +91,7 @@ func FuzzSealerOpen(f *testing.F) {
 		} else if err != nil && !errors.Is(err, ErrInvalidContext) {
 			t.Fatal(err)
 		}
-		body := append([]byte{formatContext}, b...)
+		body := append([]byte{contextTokenFormat}, b...)
 		tag := testSealer.keys[0].tag(testItem, body)
 		token := append(body, tag[:]...)
 		p, err := testSealer.Open(testItem, token)

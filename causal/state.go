@@ -89,13 +89,13 @@ func (s State) Context() Past {
 		}
 		return NewPast([]Dot{v.Dot}, []RequestID{v.RequestID})
 	}
-	return joinPasts(s.Versions, true)
+	return joinHistories(s.Versions, true)
 }
 
 // joinHistories returns the union of the causal histories of vs. If includeOwnWrites is true, the
 // result also includes the dot and request ID of each version. Siblings usually share most of their
 // history. To save sorting, joinHistories skips any history that is already included in vs[0].Past.
-func joinPasts(vs []Version, includeOwnWrites bool) Past {
+func joinHistories(vs []Version, includeOwnWrites bool) Past {
 	if len(vs) == 0 {
 		return Past{}
 	}
@@ -158,7 +158,7 @@ func (s State) OverwriteContext(id RequestID) Past {
 }
 
 // Has reports whether s contains a version with dot d.
-func (s State) Has(d Dot) bool { return indexOf(s.Versions, d) >= 0 }
+func (s State) Has(d Dot) bool { return indexOfDot(s.Versions, d) >= 0 }
 
 // Live reports whether s has a version that is not a tombstone. It ignores expiration; see
 // [State.LiveAt].

@@ -80,7 +80,7 @@ func (s State) WithTouches(copies []Version) State {
 		s.Versions = slices.Clone(s.Versions)
 	}
 	for i := range copies {
-		if at := indexOf(s.Versions, copies[i].Dot); at >= 0 {
+		if at := indexOfDot(s.Versions, copies[i].Dot); at >= 0 {
 			s.Versions[at].copyLaterTTLUpdate(&copies[i])
 		}
 	}

@@ -149,7 +149,7 @@ type Restoration struct {
 //
 // Supported options: [Timeout].
 func (c *Client) SetArchiving(ctx context.Context, on bool, opts ...CallOption) error {
-	_, err := invokeCluster(ctx, c, adminCall("set archiving", kindWrite, opts),
+	_, err := invokeCluster(ctx, c, adminCall("set archiving", kindIdempotentWrite, opts),
 		pb.ClusterClient.SetArchiving, &pb.SetArchivingRequest{On: on})
 	return err
 }

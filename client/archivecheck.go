@@ -72,10 +72,10 @@ func (c *Client) CheckArchive(ctx context.Context, opts ...CallOption) (*Archive
 //
 // Supported options: [Timeout].
 func (c *Client) StartFullBackup(ctx context.Context, opts ...CallOption) (time.Time, error) {
-	op := adminCall("start full backup", kindWrite, opts)
+	op := adminCall("start full backup", kindIdempotentWrite, opts)
 	reply, err := invokeCluster(ctx, c, op, pb.ClusterClient.StartFullBackup, &pb.StartFullBackupRequest{})
 	if e, ok := errors.AsType[*Error](err); ok &&
-		(e.Code == codes.Unimplemented || strings.Contains(e.Message, unknownCallMessage)) {
+		(e.Code == codes.Unimplemented || strings.Contains(e.Message, unknownRPCErrorText)) {
 		e.Message = "the node's Starling version cannot start a full backup on request: upgrade all nodes"
 		e.sentinels = []error{ErrUnsupported}
 	}

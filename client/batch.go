@@ -103,11 +103,11 @@ func putBatch(ctx context.Context, c *Client, name, bucket string, items []PutIt
 		return putEachConditionally(ctx, c, name, bucket, items, o)
 	}
 	op := call{
-		opName: "batch " + name, retrySafety: kindWrite, target: routeTarget{bucket: bucket}, timeout: o.timeout,
+		opName: "batch " + name, retrySafety: kindIdempotentWrite, target: routeTarget{bucket: bucket}, timeout: o.timeout,
 		batchSize: len(items),
 		optionErr: o.validateWrite(),
 	}
-	ctx, w := c.counters.observeCall(ctx, &op, &c.opts.tracer)
+	ctx, w := c.metrics.observeCall(ctx, &op, &c.opts.tracer)
 	outcomes := make([]PutOutcome, len(items))
 	defer func() { w.end(ctx, firstFailure(outcomes, func(o PutOutcome) error { return o.Err })) }()
 	ids := make([]RequestID, len(items))
@@ -190,7 +190,7 @@ func (c *Client) BatchGet(ctx context.Context, bucket string, keys []Key, opts .
 		opName: "batch get", target: routeTarget{bucket: bucket}, timeout: o.timeout, batchSize: len(keys),
 		optionErr: o.validateRead(),
 	}
-	ctx, w := c.counters.observeCall(ctx, &op, &c.opts.tracer)
+	ctx, w := c.metrics.observeCall(ctx, &op, &c.opts.tracer)
 	outcomes := make([]GetOutcome, len(keys))
 	defer func() { w.end(ctx, firstFailure(outcomes, func(o GetOutcome) error { return o.Err })) }()
 	work := make([]batchItem, len(keys))

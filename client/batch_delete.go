@@ -15,7 +15,7 @@ import (
 // keysPerDeleteChunk is the size of the chunks into which BatchDelete splits its keys. The call's
 // timeout applies to each chunk separately. Chunks are small, so that a timeout chosen for a single
 // delete is also enough for a chunk.
-const deleteChunkKeys = 256
+const keysPerDeleteChunk = 256
 
 // BatchDelete deletes any number of items independently and returns their outcomes in the same
 // order as keys. It supports the options of [Client.Delete], except [InSession]. [Timeout] applies
@@ -36,8 +36,8 @@ func (c *Client) BatchDelete(ctx context.Context, bucket string, keys []Key, opt
 	outcomes := make([]PutOutcome, len(keys))
 	slots := make(chan struct{}, maxParallelBatches/2) // each chunk sends several requests
 	var wg sync.WaitGroup
-	for from := 0; from < len(keys); from += deleteChunkKeys {
-		to := min(from+deleteChunkKeys, len(keys))
+	for from := 0; from < len(keys); from += keysPerDeleteChunk {
+		to := min(from+keysPerDeleteChunk, len(keys))
 		slots <- struct{}{}
 		wg.Go(func() {
 			deleteChunk(ctx, c, bucket, keys[from:to], &o, outcomes[from:to])
@@ -50,10 +50,10 @@ func (c *Client) BatchDelete(ctx context.Context, bucket string, keys []Key, opt
 
 // deleteChunk deletes keys with batch requests. Statistics and traces show one delete per key.
 func deleteChunk(ctx context.Context, c *Client, bucket string, keys []Key, o *callOptions, outcomes []PutOutcome) {
-	op := call{opName: "delete", retrySafety: kindWrite, target: routeTarget{bucket: bucket}, timeout: o.timeout}
+	op := call{opName: "delete", retrySafety: kindIdempotentWrite, target: routeTarget{bucket: bucket}, timeout: o.timeout}
 	ids, work := make([]RequestID, len(keys)), make([]batchItem, 0, len(keys))
 	for i, key := range keys {
-		traceCtx, observer := c.counters.observeCall(ctx, &op, &c.opts.tracer)
+		traceCtx, observer := c.metrics.observeCall(ctx, &op, &c.opts.tracer)
 		defer func() { observer.end(traceCtx, outcomes[i].Err) }()
 		if ids[i], outcomes[i].Err = c.requestIDs.generate(); outcomes[i].Err == nil {
 			work = append(work, batchItem{

@@ -108,8 +108,8 @@ type BucketChange struct {
 func (c *Client) CreateBucket(
 	ctx context.Context, b Bucket, opts ...CallOption,
 ) (made Bucket, created bool, err error) {
-	op := bucketCall("create bucket", kindWrite, opts)
-	op.optionErr = cmp.Or(op.optionErr, checkIndexText(b.Indexes))
+	op := bucketCall("create bucket", kindIdempotentWrite, opts)
+	op.optionErr = cmp.Or(op.optionErr, validateIndexUTF8(b.Indexes))
 	reply, err := invokeCluster(ctx, c, op, pb.ClusterClient.CreateBucket,
 		&pb.CreateBucketRequest{Bucket: &pb.Bucket{
 			Name: b.Name, N: saturateUint32(b.N), R: b.R.proto(), W: b.W.proto(),
@@ -169,7 +169,7 @@ func (c *Client) AlterBucket(
 	case change.TTL != 0:
 		request.Ttl = ttlProto(change.TTL)
 	}
-	reply, err := invokeCluster(ctx, c, bucketCall("alter bucket", kindWrite, opts),
+	reply, err := invokeCluster(ctx, c, bucketCall("alter bucket", kindIdempotentWrite, opts),
 		pb.ClusterClient.AlterBucket, request)
 	if err != nil {
 		return Bucket{}, err

@@ -250,7 +250,7 @@ type HintStatus struct {
 func (c *Client) Status(ctx context.Context, opts ...CallOption) (*Status, error) {
 	o := newCallOptions(opts)
 	req := &pb.StatusRequest{Local: o.localOnly, Partitions: o.includePartitionLags}
-	reply, err := invokeCluster(ctx, c, adminCall("status", kindRead, opts, optLocal, optPartitionLags),
+	reply, err := invokeCluster(ctx, c, adminCall("status", kindRead, opts, optLocalOnly, optPartitionLags),
 		pb.ClusterClient.Status, req)
 	if err != nil {
 		return nil, err
@@ -357,7 +357,7 @@ func (c *Client) Locate(ctx context.Context, bucket string, partition []byte, op
 // Supported options: [Timeout] and [LocalOnly].
 func (c *Client) Hints(ctx context.Context, opts ...CallOption) (*Hints, error) {
 	req := &pb.HintsRequest{Local: newCallOptions(opts).localOnly}
-	reply, err := invokeCluster(ctx, c, adminCall("hints", kindRead, opts, optLocal), pb.ClusterClient.Hints, req)
+	reply, err := invokeCluster(ctx, c, adminCall("hints", kindRead, opts, optLocalOnly), pb.ClusterClient.Hints, req)
 	if err != nil {
 		return nil, err
 	}

@@ -137,7 +137,7 @@ func (c *Client) conditionalWrite(
 		// Mark any further attempt as a retry, because this attempt may take effect even if it
 		// fails.
 		defer func() { request.Again = true }()
-		return sendSessionOrUnary(ctx, e, fieldConditionalWrite, request, (*pb.SessionReply).GetChange,
+		return sendOnStreamOrUnary(ctx, e, fieldConditionalWrite, request, (*pb.SessionReply).GetChange,
 			e.kv.Change, opts)
 	})
 	if err != nil {
@@ -157,14 +157,14 @@ func (c *Client) conditionalWrite(
 }
 
 // unknownRPCErrorText appears in the error with which older nodes reject an unknown call.
-const unknownCallMessage = "does not know this kind of call"
+const unknownRPCErrorText = "does not know this kind of call"
 
 // translateUnsupported makes err match ErrUnsupported if it came from an older node that does not
 // know conditional writes. It leaves other errors unchanged.
 func translateUnsupported(err error) error {
 	e, ok := errors.AsType[*Error](err)
 	if ok && (e.Code == codes.Unimplemented ||
-		e.Reason == reasonInvalidArgument && strings.Contains(e.Message, unknownCallMessage)) {
+		e.Reason == reasonInvalidArgument && strings.Contains(e.Message, unknownRPCErrorText)) {
 		e.Message = "the node's Starling version does not support conditional writes: upgrade the node"
 		e.sentinels = []error{ErrUnsupported}
 	}

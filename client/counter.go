@@ -64,7 +64,7 @@ func (n Counter) Add(ctx context.Context, delta int64, opts ...CallOption) (_ *W
 		c.clock.observeWrite(reply.GetWritten().GetDot())
 		return writtenFromPut(id, reply.GetWritten()), nil
 	}
-	ctx, w := c.counters.observeCall(ctx, &op, &c.opts.tracer)
+	ctx, w := c.metrics.observeCall(ctx, &op, &c.opts.tracer)
 	defer func() { w.end(ctx, err) }()
 	ctx, cancel := c.opts.callContext(ctx, o.timeout)
 	defer cancel()

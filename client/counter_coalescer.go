@@ -31,7 +31,7 @@ type incrementCoalescer struct {
 // incrementKey identifies the increments that can share a request.
 type incrementKey struct {
 	bucket, partition, sort string
-	w                       Level
+	writeLevel              Level
 	mode                    Mode
 	durability              Durability
 }
@@ -49,10 +49,10 @@ type incrementBatch struct {
 	// The positive and the negative increments are summed separately. If a caller gives up, its
 	// increment is subtracted again, which could overflow a single sum. For example, MaxInt64-1+1
 	// fits in an int64, but not once the -1 is removed.
-	positive, negative int64
+	positiveSum, negativeSum int64
 	// numCallers counts the increments in the batch whose callers have not given up.
-	callers  int
-	deadline time.Time // the latest deadline of any caller
+	numCallers int
+	deadline   time.Time // the latest deadline of any caller
 
 	cancel context.CancelFunc // aborts the request; nil until the batch is sent
 
@@ -65,9 +65,9 @@ type incrementBatch struct {
 // sumFor returns the sum that holds increments with the sign of delta.
 func (b *incrementBatch) sumFor(delta int64) *int64 {
 	if delta < 0 {
-		return &b.negative
+		return &b.negativeSum
 	}
-	return &b.positive
+	return &b.positiveSum
 }
 
 // add queues an increment and waits for its outcome. ctx must have a deadline.
@@ -114,7 +114,7 @@ func (ic *incrementCoalescer) enqueue(
 	}
 	b := q.batches[len(q.batches)-1]
 	*b.sumFor(delta) += delta
-	b.callers++
+	b.numCallers++
 	b.waiting.Add(1)
 	if deadline.After(b.deadline) {
 		b.deadline = deadline
@@ -144,7 +144,7 @@ func (ic *incrementCoalescer) queueLocked(c *Client, key incrementKey) *incremen
 	}
 	ic.queues[key] = &incrementQueue{writer: counterWriter{
 		counter: c.Counter(key.bucket, NewKey(key.partition, key.sort)),
-		opts:    callOptions{w: key.w, quorumMode: key.mode, durability: key.durability},
+		opts:    callOptions{w: key.writeLevel, quorumMode: key.mode, durability: key.durability},
 	}}
 	return ic.queues[key]
 }
@@ -153,16 +153,16 @@ func (ic *incrementCoalescer) queueLocked(c *Client, key incrementKey) *incremen
 func (ic *incrementCoalescer) withdraw(q *incrementQueue, b *incrementBatch, delta int64) bool {
 	ic.mu.Lock()
 	defer ic.mu.Unlock()
-	b.callers--
+	b.numCallers--
 	i := slices.Index(q.batches, b)
 	if i < 0 {
-		if b.callers == 0 {
+		if b.numCallers == 0 {
 			b.cancel() // an abandoned request must not delay the next batch
 		}
 		return false
 	}
 	*b.sumFor(delta) -= delta
-	if b.callers == 0 {
+	if b.numCallers == 0 {
 		q.batches = slices.Delete(q.batches, i, i+1)
 	}
 	return true
@@ -175,7 +175,7 @@ func (ic *incrementCoalescer) drain(ctx context.Context, q *incrementQueue) {
 		if b == nil {
 			return
 		}
-		b.written, b.err = q.writer.add(ctx, b.positive+b.negative)
+		b.written, b.err = q.writer.add(ctx, b.positiveSum+b.negativeSum)
 		b.cancel()
 		close(b.done)
 		// Wait until the callers of batch b have woken up, so that callers that increment in a loop

@@ -10,7 +10,7 @@ import (
 
 // writerIDLifetime is how long a counterWriter uses one writer ID. It is a minute less than servers
 // allow, so that the ID stays valid if the Client corrects its estimate of the server time.
-const writerLifetime = causal.CounterWriterLifetime - time.Minute
+const writerIDLifetime = causal.CounterWriterLifetime - time.Minute
 
 // counterWriter sends the increments of one Client to one counter as a running total. Each request
 // carries a writer ID and the sum of all increments made under that ID, so applying a request twice
@@ -46,7 +46,7 @@ func (w *counterWriter) send(ctx context.Context, delta int64) (*Written, error)
 	}
 	left := w.tally.Writer.Millis() - id.Millis()
 	if left < 0 || left > causal.CounterWriterLifetime.Milliseconds() || addOverflows(w.tally.Total, delta) {
-		w.tally, w.bucketID = causal.Tally{Writer: id.WithMillis(id.Millis() + writerLifetime.Milliseconds())}, 0
+		w.tally, w.bucketID = causal.Tally{Writer: id.WithMillis(id.Millis() + writerIDLifetime.Milliseconds())}, 0
 	}
 	w.tally.Sequence++
 	request, writer := w.counter.request(id, w.tally.Total+delta, &w.opts), w.tally.Writer

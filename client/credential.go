@@ -99,12 +99,12 @@ func toStatusError(err error) error {
 type credential struct {
 	fetchToken func(context.Context, *Client) (cachedToken, error)
 
-	mu           sync.Mutex
-	cached       cachedToken
-	renewDone    chan struct{} // closed when the renewal in flight ends; nil if there is none
-	lastRenewErr error         // error of the last renewal
-	failedAt     time.Time
-	closed       bool
+	mu                sync.Mutex
+	cached            cachedToken
+	renewDone         chan struct{} // closed when the renewal in flight ends; nil if there is none
+	lastRenewErr      error         // error of the last renewal
+	lastRenewFailedAt time.Time
+	closed            bool
 	// generation is a counter that increases whenever the token changes or is marked as rejected.
 	// Calls and streams record it, so that they can tell later whether their token is still
 	// current.
@@ -163,7 +163,7 @@ func (k *credential) token(ctx context.Context, c *Client) (secret.Text, uint64,
 // failedRecently reports whether the last token renewal failed less than pause ago. The caller must
 // hold mu.
 func (k *credential) failedRecently(now time.Time, pause time.Duration) bool {
-	return k.lastRenewErr != nil && now.Sub(k.failedAt) < pause
+	return k.lastRenewErr != nil && now.Sub(k.lastRenewFailedAt) < pause
 }
 
 // close prevents further renewals.
@@ -184,7 +184,7 @@ func (k *credential) renew(c *Client, done chan struct{}) {
 	k.mu.Lock()
 	defer k.mu.Unlock()
 	if k.lastRenewErr = err; err != nil {
-		k.failedAt = time.Now()
+		k.lastRenewFailedAt = time.Now()
 	} else {
 		next.fetchedAt = time.Now()
 		if next.token.Reveal() != k.cached.token.Reveal() {

@@ -26,7 +26,7 @@ const fieldDirectRead protowire.Number = 6
 // defaultOwnerWait is how long a client-coordinated read waits for the owners before it considers
 // falling back to a server-coordinated get. Once the Client has measured the typical latency, it
 // uses the hedge delay instead.
-const defaultOwnerLateAfter = 100 * time.Millisecond
+const defaultOwnerWait = 100 * time.Millisecond
 
 // directReader performs a Client's client-coordinated reads. Its circuit breaker suspends them
 // while too many fail.
@@ -95,7 +95,7 @@ func (d *directReader) get(ctx context.Context, bucket string, key Key, o *callO
 			c.retryBudget.deposit()
 			c.hedges.deposit()
 			d.breaker.onSuccess()
-			c.counters.directReads.Add(1)
+			c.metrics.directReads.Add(1)
 			if onAttempt := c.opts.tracer.Attempt; onAttempt != nil {
 				onAttempt(ctx, TracedAttempt{Addr: r.calls[0].endpoint.addr, Began: start, Took: time.Since(start)})
 			}

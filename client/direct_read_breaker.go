@@ -76,8 +76,8 @@ func (p *directReadBreaker) onFailure(now time.Time) {
 // servesDirectReads reports whether the node can serve a client-coordinated read now. That requires
 // an open KV.Session stream to the node.
 func (e *endpoint) servesDirectReads(bucket string, now time.Time) bool {
-	return !e.directReadCooldown.active(now) && e.session.hasStream() && e.session.canCarry(0) &&
-		!e.session.hasLargeValues(bucket)
+	return !e.directReadCooldown.active(now) && e.mux.hasStream() && e.mux.canCarry(0) &&
+		!e.mux.hasLargeValues(bucket)
 }
 
 // directReadOwners returns the owners that can serve a client-coordinated read, with their endpoint
@@ -94,7 +94,7 @@ func (p *pool) directReadOwners(owners []ownerCandidate, datacenter, bucket stri
 			o.endpoint, o.slow = e, e.shouldAvoid(now)
 			usable = append(usable, o)
 		} else if local := datacenter == "" || o.datacenter == datacenter; local && (e == nil ||
-			!e.session.hasStream() && e.session.canCarry(0) && !e.shouldAvoid(now)) {
+			!e.mux.hasStream() && e.mux.canCarry(0) && !e.shouldAvoid(now)) {
 			return nil
 		}
 	}

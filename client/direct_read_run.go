@@ -23,8 +23,8 @@ func (r *directRead) run(ctx context.Context, start, deadline time.Time) *pb.Get
 	for i := range r.calls {
 		c := &r.calls[i]
 		c.deadline = deadline
-		c.endpoint.session.addTraceparent(ctx, &c.sessionCall)
-		if c.endpoint.session.submit(&c.sessionCall) != nil {
+		c.endpoint.mux.addTraceparent(ctx, &c.sessionCall)
+		if c.endpoint.mux.submit(&c.sessionCall) != nil {
 			r.cancelCalls()
 			return nil
 		}
@@ -67,7 +67,7 @@ func (r *directRead) run(ctx context.Context, start, deadline time.Time) *pb.Get
 // cancelCalls cancels the requests in flight.
 func (r *directRead) cancelCalls() {
 	for i := range r.calls {
-		r.calls[i].endpoint.session.abandon(&r.calls[i].sessionCall) // a no-op for completed calls
+		r.calls[i].endpoint.mux.abandon(&r.calls[i].sessionCall) // a no-op for completed calls
 	}
 }
 
@@ -80,7 +80,7 @@ func (r *directRead) cancelCalls() {
 func (r *directRead) wait(ctx context.Context, start, deadline time.Time) bool {
 	delay := r.client.hedges.hedgeDelay(r.client.pool, start)
 	if delay == 0 {
-		delay = defaultOwnerLateAfter
+		delay = defaultOwnerWait
 	}
 	late := time.NewTimer(delay)
 	defer late.Stop()
@@ -140,7 +140,7 @@ func (c *directReadCall) replyOrStartCooldown(r *directRead) *pb.OwnReply {
 	switch {
 	case errors.Is(err, errUseUnary):
 	case failure.Reason == reasonValueTooLarge:
-		c.endpoint.session.bypassUntilByBucket.Store(r.bucket, now.Add(largeValuesBypassDuration))
+		c.endpoint.mux.unaryGetUntilByBucket.Store(r.bucket, now.Add(largeValuesUnaryDuration))
 	case errors.Is(err, errRetryAsUnaryGet):
 		if failure.Code != codes.DeadlineExceeded && failure.Reason != reasonTransactionConflict {
 			c.endpoint.directReadCooldown.start(now, rejectionCooldown)

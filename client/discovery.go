@@ -68,7 +68,7 @@ const (
 	probeInterval = 250 * time.Millisecond
 	// requiredFastProbes is the number of consecutive probes that a slow node must answer quickly
 	// before the Client stops avoiding it. A single fast response could be luck.
-	probesToReadmit = 3
+	requiredFastProbes = 3
 )
 
 // probeLoop periodically probes the nodes that were marked slow, to find out when they have
@@ -94,7 +94,7 @@ func (d *discovery) probeLoop(ctx context.Context) {
 // probe reports whether a node responds to requiredFastProbes consecutive probes with normal
 // latency.
 func (d *discovery) probe(ctx context.Context, e *endpoint) bool {
-	for range probesToReadmit {
+	for range requiredFastProbes {
 		ctx, cancel := context.WithTimeout(ctx, slowThreshold(d.pool.medianLatency(time.Now())))
 		_, err := e.clusterVerifier.fetchRingAndVerify(ctx, d.topology.Load().knownEpoch())
 		cancel()

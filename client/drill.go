@@ -119,7 +119,7 @@ func (c *Client) RecordDrill(ctx context.Context, d Drill, opts ...CallOption) e
 			Writes: uint64(f.Writes), Reads: uint64(f.Reads), Failed: uint64(f.Failed), Missing: uint64(f.Missing),
 		}
 	}
-	_, err := invokeCluster(ctx, c, adminCall("record drill", kindWrite, opts), pb.ClusterClient.RecordDrill, request)
+	_, err := invokeCluster(ctx, c, adminCall("record drill", kindIdempotentWrite, opts), pb.ClusterClient.RecordDrill, request)
 	return err
 }
 

@@ -166,7 +166,7 @@ var sentinelsByReason = map[string][]error{
 	reasonDiskFull:            {ErrUnavailable},
 	reasonInvalidSession:      {ErrInvalidSession, ErrInvalidArgument},
 	reasonSessionBehind:       {ErrSessionBehind, ErrUnavailable},
-	reasonNoGuarantees:        {ErrUnsupported},
+	reasonSessionsUnsupported: {ErrUnsupported},
 	reasonTransactionConflict: {ErrTransactionConflict},
 	"IDEMPOTENCY_MISMATCH":    {ErrIdempotencyMismatch, ErrInvalidArgument},
 	"WATCH_TOO_OLD":           {ErrWatchTooOld},

@@ -8,7 +8,7 @@ import (
 func (c *Client) WithoutSessions() {
 	for _, addr := range c.discovery.route(routeTarget{}) {
 		if e, err := c.pool.getOrCreate(addr); err == nil {
-			e.session.unaryUntil.Store(math.MaxInt64)
+			e.mux.unaryUntil.Store(math.MaxInt64)
 		}
 	}
 }

@@ -32,7 +32,7 @@ const (
 	reasonSessionBehind  = "SESSION_BEHIND"
 	// reasonSessionsUnsupported is never sent by a server. The client uses it if a node is too old
 	// to support session guarantees.
-	reasonNoGuarantees = "SESSIONS_UNSUPPORTED"
+	reasonSessionsUnsupported = "SESSIONS_UNSUPPORTED"
 )
 
 // Session provides four guarantees: read-your-writes, monotonic reads, monotonic writes and
@@ -66,11 +66,11 @@ func (c *Client) ResumeSession(token string) (*Session, error) {
 // Token returns the session's current state as text that is safe in URLs and cookies. It contains
 // hashes of keys and the times of writes, but no values, and it grants no permissions.
 func (s *Session) Token() string {
-	token := s.snapshot()
+	token := s.copyToken()
 	return token.String()
 }
 
-func (s *Session) snapshot() sessiontoken.Token {
+func (s *Session) copyToken() sessiontoken.Token {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	return s.token
@@ -88,7 +88,7 @@ func InSession(s *Session) CallOption { return func(o *callOptions) { o.session 
 func (s *Session) send(
 	ctx context.Context, e *endpoint, request any, opts []grpc.CallOption,
 ) (*pb.GuaranteedResponse, error) {
-	sent := s.snapshot()
+	sent := s.copyToken()
 	wrapper := &pb.GuaranteedRequest{SessionToken: sent.String()}
 	switch r := request.(type) {
 	case *pb.GetRequest:
@@ -102,7 +102,7 @@ func (s *Session) send(
 	}
 	reply, err := e.guarantees.Call(ctx, wrapper, opts...)
 	if status.Code(err) == codes.Unimplemented {
-		return nil, noGuaranteesError()
+		return nil, sessionsUnsupportedError()
 	} else if err != nil {
 		return nil, err
 	}
@@ -125,10 +125,10 @@ func (s *Session) sendIncrement(request *pb.IncrementRequest) attemptFunc[*pb.In
 // sessionsUnsupportedError returns the error for a node that does not support session guarantees.
 // The status includes an error reason, so that the retry logic knows that the attempt had no
 // effect.
-func noGuaranteesError() error {
+func sessionsUnsupportedError() error {
 	const message = "some nodes run a release without session guarantees: upgrade all nodes"
 	st, err := status.New(codes.Unimplemented, message).
-		WithDetails(&errdetails.ErrorInfo{Domain: errorDomain, Reason: reasonNoGuarantees})
+		WithDetails(&errdetails.ErrorInfo{Domain: errorDomain, Reason: reasonSessionsUnsupported})
 	if err != nil {
 		return err
 	}

@@ -159,7 +159,7 @@ func sendHedged[T any](
 		c.hedges.recordCompletedRead(e, took, err)
 		return reply, e, err
 	}
-	c.counters.hedgesWon.Add(1)
+	c.metrics.hedgesWon.Add(1)
 	e.recordReadLatency(took) // e lost the race, so its real latency is at least this long
 	p.recordLatency(e, took, time.Now())
 	p.recordLatency(h.endpoint, h.latency, time.Now())
@@ -201,7 +201,7 @@ func (h *hedgedRequest[T]) run(ctx context.Context, cancel context.CancelFunc, s
 		return
 	}
 	h.sent, h.endpoint = true, e
-	h.client.counters.hedges.Add(1)
+	h.client.metrics.hedges.Add(1)
 	if h.reply, err = send(ctx, e); err == nil {
 		h.succeeded, h.latency = true, time.Since(start)
 		cancel()

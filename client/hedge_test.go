@@ -200,7 +200,7 @@ func TestHedgeBudget(t *testing.T) {
 			t.Errorf("%d hedges of %d reads", n, reads)
 		}
 		write, once := hedgedGet, hedgedGet
-		write.retrySafety, write.allowHedge = kindWrite, false
+		write.retrySafety, write.allowHedge = kindIdempotentWrite, false
 		once.retrySafety, once.allowHedge = kindNonIdempotent, false
 		r.hedges.tokens = hedgeBurst
 		for _, op := range []call{write, once} {

@@ -111,7 +111,7 @@ type clusterVerifier struct {
 	// numDials counts the connection attempts to the address, and thereby numbers the connections.
 	// verifiedDialNumber is the number of the last connection that was confirmed to reach the right
 	// cluster. The current connection is verified if the two are equal.
-	numDials, verifiedDial atomic.Uint64
+	numDials, verifiedDialNumber atomic.Uint64
 	// verifySem is a semaphore with one slot: concurrent calls share one verification.
 	verifySem chan struct{}
 }
@@ -137,7 +137,7 @@ func (*clusterVerifier) RequireTransportSecurity() bool { return false }
 func (k *clusterVerifier) GetRequestMetadata(ctx context.Context, _ ...string) (map[string]string, error) {
 	if conn, probe := ctx.Value(verifyCallKey{}).(*uint64); probe {
 		*conn = k.numDials.Load()
-	} else if k.verifiedDial.Load() != k.numDials.Load() {
+	} else if k.verifiedDialNumber.Load() != k.numDials.Load() {
 		if err := k.verify(ctx); err != nil {
 			return nil, err
 		}
@@ -163,7 +163,7 @@ func (k *clusterVerifier) verify(ctx context.Context) error {
 	case <-ctx.Done():
 		return status.FromContextError(ctx.Err()).Err()
 	}
-	if k.verifiedDial.Load() == k.numDials.Load() {
+	if k.verifiedDialNumber.Load() == k.numDials.Load() {
 		return nil
 	}
 	_, err := k.fetchRingAndVerify(ctx, k.client.discovery.topology.Load().knownEpoch())
@@ -209,6 +209,6 @@ func (k *clusterVerifier) fetchRingAndVerify(ctx context.Context, knownEpoch *ui
 	if err := k.client.discovery.verifyAndUpdateIdentity(reply); err != nil {
 		return nil, err
 	}
-	k.verifiedDial.Store(conn)
+	k.verifiedDialNumber.Store(conn)
 	return reply, nil
 }

@@ -97,7 +97,7 @@ func (x Indexes) Create(
 		request.Fields = append(request.Fields, f.proto())
 		texts = append(texts, f.Pointer)
 	}
-	op := bucketCall(createIndexOp, kindWrite, opts)
+	op := bucketCall(createIndexOp, kindIdempotentWrite, opts)
 	reply, err := invokeIndexes(ctx, x, op, pb.IndexesClient.CreateIndex, request, texts...)
 	return reply.GetCreated(), err
 }
@@ -150,7 +150,7 @@ func indexesFromProto(indexes []*pb.Index) (out []Index) {
 
 // validateIndexUTF8 returns an error if an index's name or JSON Pointer is not valid UTF-8, which
 // protobuf requires of strings.
-func checkIndexText(indexes []Index) *Error {
+func validateIndexUTF8(indexes []Index) *Error {
 	for _, ix := range indexes {
 		if !utf8.ValidString(ix.Name) ||
 			slices.ContainsFunc(ix.Fields, func(f IndexField) bool { return !utf8.ValidString(f.Pointer) }) {

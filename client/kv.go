@@ -122,7 +122,7 @@ func (c *Client) Get(ctx context.Context, bucket string, key Key, opts ...CallOp
 		opName: "get", target: to, timeout: o.timeout, attemptTimeout: attemptTimeout(0), allowHedge: true,
 		optionErr: o.validateRead(),
 	}
-	ctx, w := c.counters.observeCall(ctx, &op, &c.opts.tracer)
+	ctx, w := c.metrics.observeCall(ctx, &op, &c.opts.tracer)
 	defer func() { w.end(ctx, err) }()
 	var reply *pb.GetResponse
 	if o.session == nil {
@@ -150,7 +150,7 @@ func (c *Client) Get(ctx context.Context, bucket string, key Key, opts ...CallOp
 // writes to an item are routed to the same live owner, which applies them one at a time.
 func writeCall(op, bucket string, key Key, bytes int, o *callOptions) call {
 	return call{
-		opName: op, retrySafety: kindWrite, timeout: o.timeout, attemptTimeout: attemptTimeout(bytes),
+		opName: op, retrySafety: kindIdempotentWrite, timeout: o.timeout, attemptTimeout: attemptTimeout(bytes),
 		callerSuppliedID: !o.requestID.IsZero(),
 		target:           routeTarget{bucket: bucket, partitionKey: key.Partition},
 		optionErr:        cmp.Or(o.validateWrite(), validateRequestID(o.requestID)),

@@ -23,7 +23,7 @@ const (
 // values are exempt because they are rare and slow.
 func (p *retryState) acquireConcurrencySlot(ctx context.Context, e *endpoint) (*adaptive.Permit, error) {
 	if p.call.attemptTimeout == 0 || p.call.attemptTimeout > attemptTimeout(maxThrottledValueBytes) ||
-		p.call.retrySafety == kindRead && e.session.hasLargeValues(p.call.target.bucket) {
+		p.call.retrySafety == kindRead && e.mux.hasLargeValues(p.call.target.bucket) {
 		return nil, nil
 	}
 	return p.client.limiter.Acquire(ctx)

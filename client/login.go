@@ -33,7 +33,7 @@ func (t Token) Text() string { return t.text.Reveal() }
 // Supported options: [Timeout].
 func (c *Client) Login(ctx context.Context, user, password string, opts ...CallOption) (Token, error) {
 	op := c.opts.tlsOnlyCall("log in", kindRead, opts)
-	op.anonymous = true
+	op.omitBearerToken = true
 	reply, err := invokeCluster(ctx, c, op, pb.ClusterClient.Login, &pb.LoginRequest{User: user, Password: password})
 	if err != nil {
 		return Token{}, err

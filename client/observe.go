@@ -61,7 +61,7 @@ var latencyBounds = [...]time.Duration{
 }
 
 // clientMetrics holds a Client's metrics. All are monotonic except the in-flight gauges.
-type counters struct {
+type clientMetrics struct {
 	calls                                   [len(statsOpNames)]callCounters
 	retries, hedges, hedgesWon, directReads atomic.Uint64
 }
@@ -81,7 +81,7 @@ type callObserver struct {
 }
 
 // observeCall records the start of a call. The call must use the returned context.
-func (c *counters) observeCall(ctx context.Context, op *call, tracer *Tracer) (context.Context, callObserver) {
+func (c *clientMetrics) observeCall(ctx context.Context, op *call, tracer *Tracer) (context.Context, callObserver) {
 	kind := slices.Index(statsOpNames[:], op.opName)
 	if kind < 0 {
 		kind = len(statsOpNames) - 1

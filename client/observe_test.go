@@ -97,7 +97,7 @@ func TestHedgesAreObserved(t *testing.T) {
 func TestObservingAllocatesNothing(t *testing.T) {
 	c, op := new(Client), hedgedGet
 	n := testing.AllocsPerRun(1000, func() {
-		ctx, w := c.counters.observeCall(t.Context(), &op, &c.opts.tracer)
+		ctx, w := c.metrics.observeCall(t.Context(), &op, &c.opts.tracer)
 		w.end(ctx, nil)
 	})
 	if n != 0 {
@@ -113,11 +113,11 @@ func TestLatencyIsCountedInItsBucket(t *testing.T) {
 			{250*time.Microsecond + 1, 500 * time.Microsecond},
 			{10 * time.Second, 10 * time.Second}, {10*time.Second + 1, 0}, {time.Hour, 0},
 		} {
-			before := c.counters.calls[0].stats()
-			ctx, w := c.counters.observeCall(t.Context(), &hedgedGet, &c.opts.tracer)
+			before := c.metrics.calls[0].stats()
+			ctx, w := c.metrics.observeCall(t.Context(), &hedgedGet, &c.opts.tracer)
 			time.Sleep(test.took)
 			w.end(ctx, nil)
-			after := c.counters.calls[0].stats()
+			after := c.metrics.calls[0].stats()
 			if after.Took-before.Took != test.took {
 				t.Errorf("%v counts as %v", test.took, after.Took-before.Took)
 			}

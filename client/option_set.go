@@ -14,17 +14,17 @@ const (
 	optR optionSet = 1 << iota
 	optW
 	optConsistency
-	optMode
+	optQuorumMode
 	optDurability
 	optTTL
 	optTimeout
-	optContext
+	optCausalContext
 	optRequestID
 	optCondition
-	optFence
+	optFencingToken
 	optExplain
 	optResolver
-	optLocal
+	optLocalOnly
 	optUsage
 	optPartitionLags
 	optSession
@@ -33,19 +33,19 @@ const (
 
 // The options that each call supports. Administrative calls use adminOptions.
 const (
-	readOptions  = optR | optConsistency | optMode | optTimeout
-	writeOptions = optW | optConsistency | optMode | optDurability | optTimeout | optFence | optExplain
+	readOptions  = optR | optConsistency | optQuorumMode | optTimeout
+	writeOptions = optW | optConsistency | optQuorumMode | optDurability | optTimeout | optFencingToken | optExplain
 
 	getOptions      = readOptions | optResolver | optExplain
 	scanOptions     = readOptions | optResolver
-	putOptions      = writeOptions | optTTL | optCondition | optContext | optRequestID
+	putOptions      = writeOptions | optTTL | optCondition | optCausalContext | optRequestID
 	setOptions      = putOptions | optR
 	deleteOptions   = setOptions &^ optTTL
-	batchPutOptions = putOptions &^ (optContext | optRequestID)
+	batchPutOptions = putOptions &^ (optCausalContext | optRequestID)
 	updateOptions   = getOptions | writeOptions | optTTL | optRequestID
 	touchOptions    = updateOptions &^ optTTL
 
-	incrementOptions = writeOptions&^optFence | optRequestID | optSession
+	incrementOptions = writeOptions&^optFencingToken | optRequestID | optSession
 )
 
 // adminOptions returns the options that an administrative call supports: Timeout and the options in
@@ -71,19 +71,19 @@ var optionKinds = []struct {
 	{optR, "R", func(o *callOptions) bool { return o.r != 0 && o.w == 0 }},
 	{optW, "W", func(o *callOptions) bool { return o.w != 0 && o.r == 0 }},
 	{optConsistency, "Consistency", func(o *callOptions) bool { return o.r != 0 && o.w != 0 }},
-	{optMode, "Sloppy, Strict", func(o *callOptions) bool { return o.quorumMode != 0 }},
+	{optQuorumMode, "Sloppy, Strict", func(o *callOptions) bool { return o.quorumMode != 0 }},
 	{optDurability, "WithDurability", func(o *callOptions) bool { return o.durability != 0 }},
 	{optTTL, "TTL, NoTTL, KeepTTL", func(o *callOptions) bool { return o.ttl != nil }},
 	{optTimeout, "Timeout", func(o *callOptions) bool { return o.timeout != 0 }},
-	{optContext, "WithContext", func(o *callOptions) bool { return !o.causalContext.IsZero() }},
+	{optCausalContext, "WithContext", func(o *callOptions) bool { return !o.causalContext.IsZero() }},
 	{optRequestID, "WithRequestID", func(o *callOptions) bool { return !o.requestID.IsZero() }},
 	{optCondition, "IfAbsent, IfPresent, IfVersion, IfValue, IfAtLeast",
 		func(o *callOptions) bool { return o.condition != nil }},
-	{optFence, "WithFence", func(o *callOptions) bool { return o.fencingToken != 0 }},
+	{optFencingToken, "WithFence", func(o *callOptions) bool { return o.fencingToken != 0 }},
 	{optExplain, "WithExplain", func(o *callOptions) bool { return o.explain }},
 	{optResolver, "WithResolver", func(o *callOptions) bool { return o.resolver != nil }},
 	{optSession, "InSession", func(o *callOptions) bool { return o.session != nil }},
-	{optLocal, "LocalOnly", func(o *callOptions) bool { return o.localOnly }},
+	{optLocalOnly, "LocalOnly", func(o *callOptions) bool { return o.localOnly }},
 	{optUsage, "WithUsage", func(o *callOptions) bool { return o.includeUsage }},
 	{optPartitionLags, "PartitionLags", func(o *callOptions) bool { return o.includePartitionLags }},
 	{optAccessKey, "AsAccessKey", func(o *callOptions) bool { return o.accessKey }},

@@ -17,7 +17,7 @@ import (
 //
 // Supported options: [Timeout].
 func (c *Client) SkipNodes(ctx context.Context, nodes []string, acceptLoss, force bool, opts ...CallOption) error {
-	_, err := invokeCluster(ctx, c, adminCall("skip nodes", kindWrite, opts), pb.ClusterClient.SkipNodes,
+	_, err := invokeCluster(ctx, c, adminCall("skip nodes", kindIdempotentWrite, opts), pb.ClusterClient.SkipNodes,
 		&pb.SkipNodesRequest{Nodes: nodes, AcceptLoss: acceptLoss, Force: force})
 	return err
 }

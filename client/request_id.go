@@ -50,7 +50,7 @@ func (g *idGenerator) forCall(o *callOptions) (RequestID, error) {
 // canRetryWithNewID reports whether a write that failed with err may be resent with a new request
 // ID. It is never true if the caller supplied the ID. An earlier call may have applied the write
 // under that ID, so the client reports REQUEST_TOO_OLD as an unknown outcome.
-func needsNewID(err error) bool {
+func canRetryWithNewID(err error) bool {
 	e, ok := errors.AsType[*Error](err)
 	return ok && e.Is(ErrTooOld) && !e.Is(ErrOutcomeUnknown) && e.Metadata["evicted"] != ""
 }
@@ -58,7 +58,7 @@ func needsNewID(err error) bool {
 // regenerateIDs returns the batch items that need a new request ID, and stores the new IDs in ids.
 func (g *idGenerator) regenerateIDs(work []batchItem, ids []RequestID, outcomes []PutOutcome) []batchItem {
 	return slices.DeleteFunc(work, func(item batchItem) bool {
-		if !needsNewID(outcomes[item.index].Err) {
+		if !canRetryWithNewID(outcomes[item.index].Err) {
 			return true
 		}
 		id, err := g.generate()
@@ -76,12 +76,12 @@ func invokeWrite[T any](
 	if op.requestID, err = c.requestIDs.forCall(o); err != nil {
 		return reply, id, err
 	}
-	ctx, w := c.counters.observeCall(ctx, &op, &c.opts.tracer)
+	ctx, w := c.metrics.observeCall(ctx, &op, &c.opts.tracer)
 	defer func() { w.end(ctx, err) }()
 	deadline := c.opts.callDeadline(ctx, op.timeout, time.Now())
 	for numIDs := 1; ; numIDs++ {
 		reply, err = invokeWithRetries(ctx, c, op, send(op.requestID))
-		if err == nil || !needsNewID(err) || numIDs >= c.opts.maxTries {
+		if err == nil || !canRetryWithNewID(err) || numIDs >= c.opts.maxTries {
 			return reply, op.requestID, err
 		}
 		next, idErr := c.NewRequestID()

@@ -18,7 +18,7 @@ const (
 	kindRead retrySafety = iota
 	// kindIdempotentWrite marks a call that is idempotent, either inherently or through its request
 	// ID.
-	kindWrite
+	kindIdempotentWrite
 	// kindNonIdempotent marks a call that is not idempotent. It may be resent only if the previous
 	// attempt is known to have had no effect.
 	kindNonIdempotent

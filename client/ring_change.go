@@ -99,7 +99,7 @@ type Staging struct {
 //
 // Supported options: [Timeout].
 func (c *Client) StageChanges(ctx context.Context, s Staging, opts ...CallOption) ([]RingChange, error) {
-	reply, err := invokeCluster(ctx, c, adminCall("stage changes", kindWrite, opts), pb.ClusterClient.StageChanges,
+	reply, err := invokeCluster(ctx, c, adminCall("stage changes", kindIdempotentWrite, opts), pb.ClusterClient.StageChanges,
 		&pb.StageChangesRequest{
 			Changes: mapSlice(s.Changes, RingChange.proto), Withdraw: s.Withdraw, WithdrawAll: s.WithdrawAll,
 			Force: s.Force,

@@ -85,7 +85,7 @@ type scanStream struct {
 	// last wanted item.
 	rereadLimit int
 	// streamHasLimit is true if the stream was opened with a limit on the number of items.
-	limited bool
+	streamHasLimit bool
 }
 
 // next returns the next page, io.EOF after the last, or the error that ended the scan.
@@ -102,7 +102,7 @@ func (r *scanStream) next(ctx context.Context) (Page, error) {
 	if err != nil {
 		return Page{}, err
 	}
-	if reply == nil && r.prefixIgnored && r.limited {
+	if reply == nil && r.prefixIgnored && r.streamHasLimit {
 		r.close()
 		r.rereadLimit = 0
 		return r.next(ctx)
@@ -119,7 +119,7 @@ func (r *scanStream) next(ctx context.Context) (Page, error) {
 		// The page has more items than the limit allows. If the client dropped the surplus, a scan
 		// resumed from the page's token would skip those items. Request a shorter page instead.
 		r.close()
-		r.rereadLimit = countThroughMatch(reply.GetItems(), r.options.Prefix, limit)
+		r.rereadLimit = countUpToNthMatch(reply.GetItems(), r.options.Prefix, limit)
 		return r.next(ctx)
 	}
 	page := Page{Items: items, Resume: reply.GetResumeToken(), Progress: reply.GetProgress()}
@@ -138,7 +138,7 @@ func (r *scanStream) next(ctx context.Context) (Page, error) {
 
 // countUpToNthMatch returns the number of items up to and including the nth one whose partition key
 // has the prefix.
-func countThroughMatch(items []*pb.Item, prefix []byte, n int) int {
+func countUpToNthMatch(items []*pb.Item, prefix []byte, n int) int {
 	for i, item := range items {
 		if bytes.HasPrefix(item.GetKey().GetPartitionKey(), prefix) {
 			if n--; n == 0 {
@@ -170,7 +170,7 @@ func (r *scanStream) receive(scanCtx, tryCtx context.Context, e *endpoint) (*pb.
 		if r.prefixIgnored {
 			limit = r.rereadLimit
 		}
-		r.limited = limit > 0
+		r.streamHasLimit = limit > 0
 		stream, err := e.kv.Scan(ctx, &pb.ScanRequest{
 			Bucket: r.bucket, ResumeToken: r.options.Resume, Limit: uint64(limit),
 			KeysOnly: r.options.KeysOnly, Prefix: r.options.Prefix,

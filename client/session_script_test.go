@@ -113,7 +113,7 @@ func newRig(t *testing.T, scripts ...func(*serverSide) error) *rig {
 	l := bufconn.Listen(64 << 10)
 	e := &endpoint{}
 	r := &rig{
-		t: t, endpoint: e, session: &e.session,
+		t: t, endpoint: e, session: &e.mux,
 		node: &scripted{script: make(chan func(*serverSide) error, len(scripts))},
 	}
 	for _, script := range scripts {
@@ -130,8 +130,8 @@ func newRig(t *testing.T, scripts ...func(*serverSide) error) *rig {
 		t.Fatal(err)
 	}
 	e.kv = pb.NewKVClient(conn)
-	e.session.goroutines = &r.all
-	e.session.openStream = func(ctx context.Context) (sessionStream, error) {
+	e.mux.goroutines = &r.all
+	e.mux.openStream = func(ctx context.Context) (sessionStream, error) {
 		if r.gate != nil {
 			select {
 			case <-r.gate:
@@ -178,9 +178,9 @@ func (r *rig) wantGet(key string) {
 func wantFailed(t *testing.T, err error, code codes.Code, reason string, sent bool) {
 	t.Helper()
 	if got := newError("", "", status.Convert(err)); err == nil || got.Code != code || got.Reason != reason ||
-		maybeSentInSession(err) != sent {
+		maybeSentOnStream(err) != sent {
 		t.Errorf("error %v with reason %q, sent %v; want %v, %q, %v", err, got.Reason,
-			maybeSentInSession(err), code, reason, sent)
+			maybeSentOnStream(err), code, reason, sent)
 	}
 }
 

@@ -34,8 +34,8 @@ func (s *session) submit(c *sessionCall) error {
 		s.cancel, s.inFlight, s.wakeWriterCh = cancel, make(map[uint64]*sessionCall), make(chan struct{}, 1)
 		s.goroutines.Go(func() { s.run(ctx, cancel) })
 	}
-	s.lastID++
-	c.id = s.lastID
+	s.lastCallID++
+	c.id = s.lastCallID
 	s.queue = append(s.queue, c)
 	s.queuedBytes += c.size
 	s.wakeWriter()

@@ -460,7 +460,7 @@ func TestSessionLargeReply(t *testing.T) {
 			t.Errorf("%v, %v; %d gets by themselves, want %d", got, err, alone, step.alone)
 		}
 	}
-	r.bypassUntilByBucket.Store("b", time.Now())
+	r.unaryGetUntilByBucket.Store("b", time.Now())
 	if _, err := r.sendGet(t.Context(), getOf("k")); err != nil || r.node.alone.Load() != 2 {
 		t.Errorf("%v; the bucket is remembered for longer than it should", err)
 	}

@@ -50,7 +50,7 @@ type SlowRequests struct {
 // Supported options: [Timeout] and [LocalOnly].
 func (c *Client) SlowRequests(ctx context.Context, opts ...CallOption) (*SlowRequests, error) {
 	req := &pb.ListSlowRequestsRequest{Local: newCallOptions(opts).localOnly}
-	reply, err := invokeCluster(ctx, c, adminCall("slow requests", kindRead, opts, optLocal),
+	reply, err := invokeCluster(ctx, c, adminCall("slow requests", kindRead, opts, optLocalOnly),
 		pb.ClusterClient.ListSlowRequests, req)
 	if err != nil {
 		return nil, err

@@ -94,13 +94,13 @@ type NodeStats struct {
 // complete concurrently.
 func (c *Client) Stats() Stats {
 	s := Stats{
-		Calls: make(map[string]CallStats), Retries: c.counters.retries.Load(),
-		Hedges: c.counters.hedges.Load(), HedgesWon: c.counters.hedgesWon.Load(),
-		Compared: c.counters.directReads.Load(),
+		Calls: make(map[string]CallStats), Retries: c.metrics.retries.Load(),
+		Hedges: c.metrics.hedges.Load(), HedgesWon: c.metrics.hedgesWon.Load(),
+		Compared: c.metrics.directReads.Load(),
 		Nodes:    c.discovery.nodeStats(time.Now()),
 	}
 	for i, name := range statsOpNames {
-		if calls := c.counters.calls[i].stats(); calls.InFlight > 0 || len(calls.Outcomes) > 0 {
+		if calls := c.metrics.calls[i].stats(); calls.InFlight > 0 || len(calls.Outcomes) > 0 {
 			s.Calls[name] = calls
 			s.InFlight += calls.InFlight
 		}
@@ -163,7 +163,7 @@ func (d *discovery) nodeStats(now time.Time) []NodeStats {
 
 func (e *endpoint) stats(now time.Time) NodeStats {
 	n := NodeStats{Addr: e.addr, Connected: e.conn == nil || e.conn.GetState() == connectivity.Ready}
-	n.Session = n.Connected && e.session.hasStream()
+	n.Session = n.Connected && e.mux.hasStream()
 	e.mu.Lock()
 	defer e.mu.Unlock()
 	n.Latency = e.outlier.latency

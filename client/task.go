@@ -152,7 +152,7 @@ func (c *Client) StartRepair(ctx context.Context, scope RepairScope, opts ...Cal
 // Supported options: [Timeout] and [LocalOnly].
 func (c *Client) Tasks(ctx context.Context, opts ...CallOption) (*Tasks, error) {
 	req := &pb.ListTasksRequest{Local: newCallOptions(opts).localOnly}
-	reply, err := invokeCluster(ctx, c, adminCall("tasks", kindRead, opts, optLocal), pb.ClusterClient.ListTasks, req)
+	reply, err := invokeCluster(ctx, c, adminCall("tasks", kindRead, opts, optLocalOnly), pb.ClusterClient.ListTasks, req)
 	if err != nil {
 		return nil, err
 	}
@@ -232,7 +232,7 @@ func (c *Client) WaitTask(ctx context.Context, id string, seen func(*Task), opts
 //
 // Supported options: [Timeout].
 func (c *Client) CancelTask(ctx context.Context, id string, opts ...CallOption) (*Task, error) {
-	op := adminCall("cancel task", kindWrite, opts)
+	op := adminCall("cancel task", kindIdempotentWrite, opts)
 	reply, err := invokeCluster(ctx, c, op, pb.ClusterClient.CancelTask, &pb.CancelTaskRequest{Id: id})
 	if err != nil {
 		return nil, err

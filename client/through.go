@@ -28,8 +28,8 @@ func Through(conn grpc.ClientConnInterface) *Client {
 	e.guarantees = pb.NewGuaranteesClient(conn)
 	e.transactions = pb.NewTransactionsClient(conn)
 	e.indexes = pb.NewIndexesClient(conn)
-	e.session.goroutines = &c.pool.sessionGoroutines
-	e.session.unaryUntil.Store(math.MaxInt64)
+	e.mux.goroutines = &c.pool.sessionGoroutines
+	e.mux.unaryUntil.Store(math.MaxInt64)
 	c.pool.endpoints[localAddr] = e
 	return c
 }

@@ -188,7 +188,7 @@ func (d *discovery) route(to routeTarget) []string {
 		offset = int(d.roundRobin.Add(1) % uint64(owners))
 	}
 	r := routeBuilder{
-		now: time.Now(), pool: d.pool, avoidAddr: to.avoidAddr, seen: make(map[string]bool, len(nodes)+len(d.seeds)),
+		now: time.Now(), pool: d.pool, avoidAddr: to.avoidAddr, addedAddrs: make(map[string]bool, len(nodes)+len(d.seeds)),
 	}
 	if to.seedsFirst {
 		r.addAll(d.seeds)
@@ -212,15 +212,15 @@ type routeBuilder struct {
 	now                time.Time
 	pool               *pool
 	avoidAddr          string // address of a node to try last
-	seen               map[string]bool
+	addedAddrs         map[string]bool
 	preferred, avoided []string // the route is preferred followed by avoided
 }
 
 func (r *routeBuilder) add(addr string) {
-	if r.seen[addr] {
+	if r.addedAddrs[addr] {
 		return
 	}
-	r.seen[addr] = true
+	r.addedAddrs[addr] = true
 	if addr == r.avoidAddr || r.pool.shouldAvoid(addr, r.now) {
 		r.avoided = append(r.avoided, addr)
 		return

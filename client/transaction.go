@@ -38,7 +38,7 @@ type Transactions struct {
 	client *Client
 	// idempotencyToken is set by WithToken. fingerprint is set by WithFingerprint, and identifies
 	// the transaction's content in case the token is reused.
-	token, fingerprint []byte
+	idempotencyToken, fingerprint []byte
 }
 
 // Transactions returns a handle for transactions. It sends no request.
@@ -49,7 +49,7 @@ func (c *Client) Transactions() Transactions { return Transactions{client: c} }
 // any process without applying it twice. A rejected transaction does not use up its token. An empty
 // token is the same as none.
 func (t Transactions) WithToken(token string) Transactions {
-	t.token = []byte(token)
+	t.idempotencyToken = []byte(token)
 	return t
 }
 
@@ -85,7 +85,7 @@ func (t Transactions) Write(ctx context.Context, actions []Action, opts ...CallO
 	if len(actions) == 0 {
 		return nil, invalidOptionError(reasonInvalidArgument, "a transaction needs at least one action").withOp(transactOp)
 	}
-	request := &pb.TransactRequest{Token: t.token, Fingerprint: t.fingerprint, Again: !o.requestID.IsZero()}
+	request := &pb.TransactRequest{Token: t.idempotencyToken, Fingerprint: t.fingerprint, Again: !o.requestID.IsZero()}
 	op := writeCall(transactOp, actions[0].item.Bucket, actions[0].item.Key, 0, &o)
 	// Do not use the short timeout of single-item attempts. A transaction can take longer, because
 	// the node retries it after conflicts.
@@ -143,11 +143,11 @@ func FailedAction(err error) (position int, ok bool) {
 // Supported options: [Timeout].
 func (t Transactions) Committed(ctx context.Context, opts ...CallOption) (bool, error) {
 	o := optTimeout.parse(opts)
-	if len(t.token) == 0 {
+	if len(t.idempotencyToken) == 0 {
 		o.optionErr = invalidOptionError(reasonInvalidArgument, "an idempotency token is required")
 	}
 	op := call{opName: transactOp, timeout: o.timeout, optionErr: o.validateRead()}
-	reply, err := t.send(ctx, op, &pb.TransactRequest{Token: t.token, Fingerprint: t.fingerprint})
+	reply, err := t.send(ctx, op, &pb.TransactRequest{Token: t.idempotencyToken, Fingerprint: t.fingerprint})
 	return reply.GetCommitted(), err
 }
 

@@ -27,7 +27,7 @@ type Action struct {
 	opts  callOptions
 }
 
-const actionOptions = optCondition | optContext | optFence
+const actionOptions = optCondition | optCausalContext | optFencingToken
 
 // Put returns an action that sets the item's value. It also supports [TTL], [NoTTL] and [KeepTTL].
 // value must not be modified until the transaction returns.

@@ -23,7 +23,7 @@ import (
 type ledger struct {
 	dataTypes
 	tx    client.Transactions
-	stall atomic.Pointer[transaction.Step]
+	stall atomic.Pointer[transaction.ProtocolStep]
 }
 
 // stallDuration exceeds the deadline of an attempt and the interval of lock recovery.
@@ -34,7 +34,7 @@ var (
 	bob   = client.ItemRef{Bucket: "savings", Key: client.NewKey("bob", "")}
 )
 
-func (l *ledger) AfterStep(s transaction.Step) {
+func (l *ledger) AfterStep(s transaction.ProtocolStep) {
 	if at := l.stall.Load(); at != nil && *at == s && l.stall.CompareAndSwap(at, nil) {
 		time.Sleep(stallDuration)
 	}
@@ -77,7 +77,7 @@ func (l *ledger) want(a, b string) {
 }
 
 // stalled starts a transaction that stalls after a step. The returned function waits for its result.
-func (l *ledger) stalled(at transaction.Step, actions []client.Action) (wait func() error) {
+func (l *ledger) stalled(at transaction.ProtocolStep, actions []client.Action) (wait func() error) {
 	l.stall.Store(&at)
 	result := make(chan error, 1)
 	go func() {
@@ -176,7 +176,7 @@ func TestTransactionRejectsBadInput(t *testing.T) {
 
 // With one node, a client-coordinated read has no digests to compare.
 func TestReadsDoNotWaitForStalledCoordinator(t *testing.T) {
-	for step, want := range map[transaction.Step][2]string{
+	for step, want := range map[transaction.ProtocolStep][2]string{
 		transaction.StepLocked: {"100", ""}, transaction.StepCommitted: {"90", "10"},
 	} {
 		for _, nodes := range []int{1, 3} {

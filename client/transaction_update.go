@@ -94,7 +94,7 @@ func (t Transactions) tryUpdate(ctx context.Context, items []ItemRef, f func([]*
 // the same idempotency token may have committed, and the callback may have declined because it saw
 // those writes. If such an Update has committed, endWithoutWrite therefore reports success.
 func (t Transactions) endWithoutWrite(ctx context.Context, err error) (*Commit, error) {
-	if len(t.token) > 0 {
+	if len(t.idempotencyToken) > 0 {
 		if committed, err := t.Committed(ctx); err != nil {
 			return nil, err
 		} else if committed {

@@ -34,7 +34,7 @@ const longPollReplyMargin = 100 * time.Millisecond
 func (c *Client) WaitChange(
 	ctx context.Context, bucket string, key Key, known Dot, opts ...CallOption,
 ) (*Version, error) {
-	o := (optTimeout | optMode).parse(opts)
+	o := (optTimeout | optQuorumMode).parse(opts)
 	if o.timeout > 0 {
 		var cancel context.CancelFunc
 		ctx, cancel = context.WithTimeout(ctx, o.timeout)

@@ -140,7 +140,7 @@ func (p *batchPlacer) place(token ring.Token) int {
 
 // canBatch reports whether a batch may handle the items with placement pl: the ring is unchanged,
 // this node owns the items, and all their owners are up.
-func (p *batchPlacer) isCommonCase(pl *placement) bool {
+func (p *batchPlacer) canBatch(pl *placement) bool {
 	return pl.epoch == p.epoch && pl.selfIndex >= 0 && pl.selfIndex < pl.numOwners &&
 		!slices.ContainsFunc(pl.health[:pl.numOwners], func(h Health) bool { return h != Up })
 }

@@ -35,7 +35,7 @@ func (c *Coordinator) GetBatch(ctx context.Context, req GetBatchRequest) []GetBa
 		return results
 	}
 	defer c.runningWork.Done()
-	b := &getBatch{c: c, placer: placer, level: req.R}
+	b := &getBatch{c: c, placer: placer, readLevel: req.R}
 	for i, item := range req.Items {
 		b.add(i, item)
 	}
@@ -63,7 +63,7 @@ type getBatch struct {
 	c      *Coordinator
 	placer *batchPlacer
 	// readLevel is the read consistency level, GetBatchRequest.R.
-	level int
+	readLevel int
 	// plans[i] names the owners to read for the items with placement placer.placements[i]. It is
 	// nil if those items must be read with Get instead.
 	plans    []*batchReadPlan
@@ -115,10 +115,10 @@ func (b *getBatch) add(index int, key causal.ItemKey) {
 // Get, it runs a quorum.Get with simulated replies that all agree. It returns nil unless the full
 // state would come from this node and only digests from the others.
 func (b *getBatch) plan(pl *placement) *batchReadPlan {
-	if !b.placer.isCommonCase(pl) {
+	if !b.placer.canBatch(pl) {
 		return nil
 	}
-	candidates, quorumPlan, err := b.c.planRead("get", pl, b.level, true)
+	candidates, quorumPlan, err := b.c.planRead("get", pl, b.readLevel, true)
 	if err != nil {
 		return nil
 	}

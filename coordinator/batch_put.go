@@ -85,7 +85,7 @@ func (c *Coordinator) PutBatch(ctx context.Context, req PutBatchRequest) []PutBa
 	waitedTooLong := false
 	for _, chunk := range chunks {
 		waitedTooLong = chunk.awaitQuorums(ctx, timer.C, waitedTooLong)
-		chunk.report(results)
+		chunk.fillResults(results)
 		c.spawn(chunk.finish)
 	}
 	return results
@@ -110,7 +110,7 @@ func (p *batchPlacer) placeWrites(writes []BatchWrite) []placedWrite {
 	for i := range writes {
 		token := ring.TokenOf(p.scope.Bucket, writes[i].Item.Partition)
 		at := p.place(token)
-		if len(writes[i].Write.Value) <= maxValueBytes && p.isCommonCase(p.placements[at]) {
+		if len(writes[i].Write.Value) <= maxValueBytes && p.canBatch(p.placements[at]) {
 			placed = append(placed, placedWrite{token: token, index: i, placementIndex: at})
 		}
 	}
@@ -264,7 +264,7 @@ func (k *putChunk) send(m *chunkMessage, created CreatedBatch) {
 // recordOwnerAnswer applies an owner's answer. If any owner fails to store an item, the item is
 // marked as failed, even if the other owners would form a quorum. The caller of PutBatch then
 // retries the item with Put, which can use a fallback.
-func (k *putChunk) record(a chunkAnswer) {
+func (k *putChunk) recordOwnerAnswer(a chunkAnswer) {
 	m := a.message
 	m.outcomes = a.outcomes
 	k.inFlight--
@@ -313,7 +313,7 @@ func (k *putChunk) awaitQuorums(ctx context.Context, timeout <-chan time.Time, t
 	for len(k.answers) > 0 || k.isWaiting(timedOut) {
 		select {
 		case a := <-k.answers:
-			k.record(a)
+			k.recordOwnerAnswer(a)
 		case <-timeout:
 			timedOut = true
 			k.reportSlowOwners()
@@ -337,7 +337,7 @@ func (k *putChunk) reportSlowOwners() {
 }
 
 // fillResults fills in the results of the writes that have reached their quorum.
-func (k *putChunk) report(results []PutBatchResult) {
+func (k *putChunk) fillResults(results []PutBatchResult) {
 	counts := make([]*quorum.Count, len(k.tallies)) // per placement; nil if its writes lack a quorum
 	for i, tally := range k.tallies {
 		if tally != nil && tally.Verdict() == quorum.PutSucceeded {
@@ -365,7 +365,7 @@ func (k *putChunk) finish() {
 	for waiting := true; waiting && k.inFlight > 0; {
 		select {
 		case a := <-k.answers:
-			k.record(a)
+			k.recordOwnerAnswer(a)
 		case <-timer.C:
 			waiting = false
 		case <-k.c.closeCtx.Done():

@@ -29,7 +29,7 @@ type Change struct {
 	// tokens below the highest token that it was written with.
 	FencingToken causal.HLC
 	// TxnStep is set if the change locks or unlocks the item for a transaction.
-	Step TransactionStep
+	TxnStep TransactionStep
 }
 
 // Condition is the precondition of a change. A deleted or expired value counts as absent.
@@ -103,8 +103,8 @@ type evaluation struct {
 // identifies the new version, and its HLC serves as the current time. isRetry reports that an
 // earlier attempt may still take effect.
 func (ch *Change) evaluate(base causal.State, dot causal.Dot, isRetry bool) evaluation {
-	if ch.Step.Kind != NoStep {
-		return ch.evaluateStep(base, dot)
+	if ch.TxnStep.Kind != NoStep {
+		return ch.evaluateTransactionStep(base, dot)
 	}
 	last, present := lastVersion(base, dot.HLC)
 	switch base.LookupRequest(ch.Write.RequestID, dot.HLC, isRetry) {

@@ -86,7 +86,7 @@ func (c *Coordinator) readForToken(
 	if err != nil || token.Accepts(found) {
 		return result, found, err
 	}
-	if err := c.catchUp(ctx, req, token, &found); err != nil {
+	if err := c.catchUpToSession(ctx, req, token, &found); err != nil {
 		return result, found, err
 	}
 	// catchUpToSession found a newer state than the first read did. Write it back to R owners,
@@ -103,7 +103,7 @@ func (c *Coordinator) readForToken(
 // read: its result includes the states of a majority of the owners, and every later majority read
 // will see that result. agreed reports that the replicas returned the same state, and fallbacks is
 // the number of answers from fallbacks.
-func (r *inflightGet) readMajority(agreed bool, fallbacks int) bool {
+func (r *inflightGet) hasMajorityGuarantees(agreed bool, fallbacks int) bool {
 	if r.req.Strict && r.req.R == ring.Majority {
 		return true
 	}
@@ -121,7 +121,7 @@ func includesMajority(level, n int) bool {
 
 // catchUpToSession merges the states of other replicas into found, until found reflects every
 // version of the item that the session has observed (see Token.Accepts).
-func (c *Coordinator) catchUp(
+func (c *Coordinator) catchUpToSession(
 	ctx context.Context, req GetRequest, token *sessiontoken.Token, found *sessiontoken.ObservedState,
 ) error {
 	// The session token omits some observed versions that are on a majority of the owners. If found
@@ -257,7 +257,7 @@ func (c *Coordinator) startPutWithToken(ctx context.Context, req PutRequest, don
 		req.W, req.Strict = atLeastMajority(req.W, pl.n), true
 	}
 	var err error
-	if req.base, err = c.fetchDependencies(ctx, req, pl, token); err != nil {
+	if req.sessionVersions, err = c.fetchDependencies(ctx, req, pl, token); err != nil {
 		done(PutResult{}, err)
 		return
 	}
@@ -326,6 +326,6 @@ func (c *Coordinator) fetchDependencies(
 		return nil, ErrSessionBehind
 	}
 	read := GetRequest{Item: req.Item, Group: req.Group, Policy: req.Policy, Sync: req.Sync}
-	err := c.catchUp(ctx, read, token, &found)
+	err := c.catchUpToSession(ctx, read, token, &found)
 	return &found.State, err
 }

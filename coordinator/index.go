@@ -74,13 +74,13 @@ func (c *Coordinator) attemptIndexRead(ctx context.Context, req IndexRequest, r 
 			return mergeIndexPages(req.Range, tally.pages), nil
 		}
 		if waiting.hasFailed() || newestStaleEpochError(tally.lastErr) != nil {
-			return IndexPage{}, waiting.quorumError(ErrTooFewResponses, tally.causes, ctx.Err())
+			return IndexPage{}, waiting.quorumError(ErrTooFewResponses, tally.nodeFailures, ctx.Err())
 		}
 		select {
 		case a := <-answers:
 			tally.record(a)
 		case <-ctx.Done():
-			return IndexPage{}, waiting.quorumError(ErrTooFewResponses, tally.causes, ctx.Err())
+			return IndexPage{}, waiting.quorumError(ErrTooFewResponses, tally.nodeFailures, ctx.Err())
 		case <-c.closeCtx.Done():
 			return IndexPage{}, ErrClosed
 		}

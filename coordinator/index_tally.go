@@ -9,18 +9,18 @@ import (
 )
 
 // indexQueryOpName is the operation name in the errors of an index query (QuorumError.Op).
-const indexOp = "query index"
+const indexQueryOpName = "query index"
 
 var errPartitionsExcluded = errors.New("the node is rebuilding or repairing some of its partitions")
 
 // indexTally counts the answers to an index read. Each partition has one or more owner sets (see
 // quorum.OwnerSet), and the read needs a quorum in all of them.
 type indexTally struct {
-	sets       []indexOwnerSet
-	setsByNode map[ring.NodeID][]int // maps each node to contact to the indexes of the sets that contain it
-	pages      []IndexPage
-	causes     []NodeFailure
-	lastErr    error // error of the most recent answer; nil if it succeeded
+	sets         []indexOwnerSet
+	setsByNode   map[ring.NodeID][]int // maps each node to contact to the indexes of the sets that contain it
+	pages        []IndexPage
+	nodeFailures []NodeFailure
+	lastErr      error // error of the most recent answer; nil if it succeeded
 }
 
 // indexOwnerSet counts the answers from one group of a partition's owners that must reach a quorum.
@@ -43,7 +43,7 @@ func (s *indexOwnerSet) isSatisfied() bool {
 func (s *indexOwnerSet) hasFailed() bool { return s.Received+s.pending < s.Required }
 
 func (s *indexOwnerSet) quorumError(kind error, causes []NodeFailure, err error) error {
-	return &QuorumError{Op: indexOp, Kind: kind, Count: s.Count, Datacenter: s.datacenter, Causes: causes, Err: err}
+	return &QuorumError{Op: indexQueryOpName, Kind: kind, Count: s.Count, Datacenter: s.datacenter, Causes: causes, Err: err}
 }
 
 // planIndexRead determines the nodes and quorums that an index read needs. It returns
@@ -53,7 +53,7 @@ func (c *Coordinator) planIndexRead(epoch *ring.Epoch, req IndexRequest, level i
 	for p := range epoch.Partitions() {
 		token, _ := epoch.PartitionRange(p)
 		pl := newPlacement(epoch, req.Bucket, token, req.Group)
-		if err := pl.initDatacenterQuorums(indexOp, level, c.self); err != nil {
+		if err := pl.initDatacenterQuorums(indexQueryOpName, level, c.self); err != nil {
 			return nil, err
 		}
 		sets := pl.ownerSets(level)
@@ -96,9 +96,9 @@ func (t *indexTally) record(a indexAnswer) {
 		a.err = errEmptyPage
 	}
 	if t.lastErr = a.err; a.err != nil {
-		t.causes = append(t.causes, NodeFailure{a.node.String(), a.err})
+		t.nodeFailures = append(t.nodeFailures, NodeFailure{a.node.String(), a.err})
 	} else if t.pages = append(t.pages, a.reply.IndexPage); len(a.reply.Excluded) > 0 {
-		t.causes = append(t.causes, NodeFailure{a.node.String(), errPartitionsExcluded})
+		t.nodeFailures = append(t.nodeFailures, NodeFailure{a.node.String(), errPartitionsExcluded})
 	}
 	for _, i := range t.setsByNode[a.node] {
 		s := &t.sets[i]

@@ -59,7 +59,7 @@ func (c *Coordinator) GetChosenState(ctx context.Context, req GetRequest) (GetRe
 // expired, it first commits a tombstone, so that a node with a slower clock cannot return the value
 // later.
 func (l *linearizableRead) resultOrCommitExpiry(state causal.State) (GetResult, error) {
-	result := GetResult{State: state, AsOf: l.c.clock.Peek(), Count: l.successCount()}
+	result := GetResult{State: state, AsOf: l.c.clock.Peek(), Count: l.majorityQuorumCount()}
 	result.Trace = l.recorder.trace(l.ctx, l.c, l.pl, result.Count, l.req.Explain)
 	if !hasExpiredValue(state, result.AsOf) {
 		return result, nil
@@ -86,7 +86,7 @@ func (l *linearizableRead) recommit() (GetResult, error) {
 	case err != nil:
 		return GetResult{}, l.quorumError(ErrWriteBackFailed, err)
 	}
-	return GetResult{State: change.State, AsOf: change.AsOf, Count: l.successCount(), Trace: change.Trace}, nil
+	return GetResult{State: change.State, AsOf: change.AsOf, Count: l.majorityQuorumCount(), Trace: change.Trace}, nil
 }
 
 // linearizableRead is the state of an in-flight GetChosenState call.
@@ -100,7 +100,7 @@ type linearizableRead struct {
 	votes            chan vote
 	answeredOwners   quorum.ReplicaSet
 	newerEpochOwners quorum.ReplicaSet // owners that reported a newer epoch
-	causes           []NodeFailure
+	nodeFailures     []NodeFailure
 	recorder         voteRecorder
 }
 
@@ -119,7 +119,7 @@ const (
 // attempt queries all owners and, if they disagree, helps to complete the in-flight proposal. If
 // the outcome is noAgreement, state is the newest state found.
 func (l *linearizableRead) attempt(timeout time.Duration) (state causal.State, outcome attemptOutcome, err error) {
-	l.pl, l.answeredOwners, l.newerEpochOwners, l.causes = l.c.itemPlacement(l.req.Item, l.req.Group, nil), 0, 0, nil
+	l.pl, l.answeredOwners, l.newerEpochOwners, l.nodeFailures = l.c.itemPlacement(l.req.Item, l.req.Group, nil), 0, 0, nil
 	if up := l.pl.usableReplicas(true); !l.pl.isMajority(func(replica int) bool { return up[replica] }) {
 		return state, noAgreement, l.quorumError(ErrTooFewLiveReplicas, nil)
 	}
@@ -159,7 +159,7 @@ func (l *linearizableRead) attempt(timeout time.Duration) (state causal.State, o
 				l.answeredOwners = l.answeredOwners.With(v.replica)
 				step = read.OnAnswer(v.replica, v.answer)
 			} else {
-				l.causes = append(l.causes, NodeFailure{l.pl.nodes[v.replica].String(), v.err})
+				l.nodeFailures = append(l.nodeFailures, NodeFailure{l.pl.nodes[v.replica].String(), v.err})
 			}
 		}
 		if !step.Done && (!ok || numPending == 0) {
@@ -203,12 +203,12 @@ func (l *linearizableRead) awaitVote(deadline time.Time) (v vote, ok bool, err e
 	}
 }
 
-func (l *linearizableRead) successCount() quorum.Count {
+func (l *linearizableRead) majorityQuorumCount() quorum.Count {
 	return quorum.Count{Required: l.pl.majoritySize(), Received: l.pl.majoritySize(), Live: l.pl.numLive(true)}
 }
 
 func (l *linearizableRead) quorumError(kind, cause error) error {
-	failed := &QuorumError{Op: "get", Kind: kind, Causes: l.causes, Err: cause}
+	failed := &QuorumError{Op: "get", Kind: kind, Causes: l.nodeFailures, Err: cause}
 	failed.Live, failed.Required = l.pl.numLive(true), l.pl.majoritySize()
 	if shortfalls := l.pl.majorityShortfalls(l.answeredOwners.Has); len(shortfalls) > 0 {
 		failed.Required, failed.Received = shortfalls[0][0], shortfalls[0][1]

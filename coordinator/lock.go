@@ -19,7 +19,7 @@ import (
 // TransactionStep turns a Change into one step of a transaction: locking or unlocking the item. The
 // zero value means an ordinary change. All steps are idempotent.
 type TransactionStep struct {
-	Kind StepKind
+	Kind TransactionStepKind
 	// Record is the key of the transaction record, which stores whether the transaction has
 	// committed. Attempt identifies one attempt to run the transaction. See causal.Lock.
 	Record  [16]byte
@@ -28,11 +28,11 @@ type TransactionStep struct {
 
 // TransactionStepKind is the operation of a TransactionStep. Its values are part of the peer
 // protocol.
-type StepKind uint8
+type TransactionStepKind uint8
 
 const (
 	// NoStep marks an ordinary write, which neither locks nor unlocks the item.
-	NoStep StepKind = iota
+	NoStep TransactionStepKind = iota
 	// LockForWrite locks the item if the change's condition holds, and stores the change's write in
 	// the lock. It is refused as Locked, without waiting, if another attempt holds the lock.
 	LockForWrite
@@ -57,7 +57,7 @@ type LockResolver interface {
 
 // SetLockResolver sets the LockResolver, and must be called before the first request. The resolver
 // cannot be passed to New, because it needs the Coordinator to read and write transaction records.
-func (c *Coordinator) SetLockResolver(r LockResolver) { c.locks = r }
+func (c *Coordinator) SetLockResolver(r LockResolver) { c.lockResolver = r }
 
 var (
 	// ErrTransactionConflict means that other transactions blocked a request until its deadline.
@@ -68,13 +68,13 @@ var (
 
 // lockPollBackoff is the backoff for a write that is blocked by a lock. After each delay, the write
 // checks whether the lock's transaction has ended.
-var lockPolling = backoff.Policy{Min: 2 * time.Millisecond, Max: 100 * time.Millisecond}
+var lockPollBackoff = backoff.Policy{Min: 2 * time.Millisecond, Max: 100 * time.Millisecond}
 
 // evaluateTransactionStep is like evaluate, but for a change that locks or unlocks the item for a
 // transaction.
-func (ch *Change) evaluateStep(base causal.State, dot causal.Dot) evaluation {
-	held := base.Lock() != nil && base.Lock().Attempt == ch.Step.Attempt
-	switch kind := ch.Step.Kind; {
+func (ch *Change) evaluateTransactionStep(base causal.State, dot causal.Dot) evaluation {
+	held := base.Lock() != nil && base.Lock().Attempt == ch.TxnStep.Attempt
+	switch kind := ch.TxnStep.Kind; {
 	case kind == ApplyLock && held:
 		return evaluation{decision: register.Apply, state: causal.ApplyLock(base, dot)}
 	case kind == ReleaseLock && held:
@@ -97,11 +97,11 @@ func (ch *Change) evaluateStep(base causal.State, dot causal.Dot) evaluation {
 func (ch *Change) evaluateLock(base causal.State, dot causal.Dot) evaluation {
 	// Refuse if the attempt may already have committed and written this item. If a delayed request
 	// locked the item again, the write would be applied twice.
-	if base.LookupRequest(ch.Step.Attempt, dot.HLC, true) != causal.RequestUnseen {
+	if base.LookupRequest(ch.TxnStep.Attempt, dot.HLC, true) != causal.RequestUnseen {
 		return evaluation{decision: register.Refuse, reason: StaleAttempt, state: base}
 	}
 	plain := *ch
-	plain.Step, plain.Write.RequestID = TransactionStep{}, causal.RequestID{}
+	plain.TxnStep, plain.Write.RequestID = TransactionStep{}, causal.RequestID{}
 	if _, present := lastVersion(base, dot.HLC); !present && ch.If.Kind == IfLatestSeen && ch.Write.Context.SawValue() {
 		// The client read a value that is now gone, so the condition must fail. IfLatestSeen would
 		// still hold for an expired value, because expiration does not change the version's dot.
@@ -111,8 +111,8 @@ func (ch *Change) evaluateLock(base causal.State, dot causal.Dot) evaluation {
 	if result.decision != register.Apply {
 		return result
 	}
-	lock := &causal.Lock{Record: ch.Step.Record, Attempt: ch.Step.Attempt}
-	if v := &result.state.Versions[0]; ch.Step.Kind == LockForWrite {
+	lock := &causal.Lock{Record: ch.TxnStep.Record, Attempt: ch.TxnStep.Attempt}
+	if v := &result.state.Versions[0]; ch.TxnStep.Kind == LockForWrite {
 		lock.Pending = &causal.PendingWrite{
 			Tombstone: v.Tombstone, Value: v.Value, ExpiresAt: v.ExpiresAt, FencingToken: ch.FencingToken,
 		}
@@ -139,8 +139,8 @@ func (c *Coordinator) requeueAfterUnlock(w *changeWaiter, unknown error) {
 
 func (c *Coordinator) awaitUnlock(ctx context.Context, item causal.ItemKey, l *causal.Lock) error {
 	wasPending := false
-	for pause := lockPolling.Start(); ; wasPending = true {
-		switch pending, err := c.locks.ResolveLock(ctx, item, l, true); {
+	for pause := lockPollBackoff.Start(); ; wasPending = true {
+		switch pending, err := c.lockResolver.ResolveLock(ctx, item, l, true); {
 		case err != nil && wasPending && contextErr(ctx, time.Now()) != nil:
 			return ErrTransactionConflict
 		case err != nil:
@@ -178,7 +178,7 @@ func (c *Coordinator) GetLinearizable(ctx context.Context, req GetRequest) (GetR
 		if err != nil || result.State.Lock() == nil {
 			return result, err
 		}
-		switch pending, err := c.locks.ResolveLock(ctx, req.Item, result.State.Lock(), false); {
+		switch pending, err := c.lockResolver.ResolveLock(ctx, req.Item, result.State.Lock(), false); {
 		case err != nil:
 			return GetResult{}, unresolvedLockError(err)
 		case pending:

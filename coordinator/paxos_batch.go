@@ -79,7 +79,7 @@ func (r *paxosRound) completeWaiters(step register.Step[causal.State]) {
 			w.err = ErrRequestIDExpired
 		}
 		switch {
-		case w.err == nil && w.reason == Locked && w.req.Step.Kind == NoStep:
+		case w.err == nil && w.reason == Locked && w.req.TxnStep.Kind == NoStep:
 			var unknown error
 			if w.numProposals > 0 {
 				unknown = r.errorFor(w, ErrTransactionConflict)
@@ -195,8 +195,8 @@ func (r *paxosRound) errorFor(w *changeWaiter, cause error) error {
 	if unable, isUnable := errors.AsType[*CannotAcceptError](cause); isUnable && w.numProposals == 0 {
 		return unable.Err
 	}
-	failed := &QuorumError{Op: "change", Kind: ErrTooFewLiveReplicas, Count: r.failureCount(),
-		Causes: slices.Clone(r.causes), Err: cause}
+	failed := &QuorumError{Op: "change", Kind: ErrTooFewLiveReplicas, Count: r.quorumCountForError(),
+		Causes: slices.Clone(r.nodeFailures), Err: cause}
 	if w.numProposals > 0 {
 		failed.Kind = ErrOutcomeUnknown
 	}
@@ -205,7 +205,7 @@ func (r *paxosRound) errorFor(w *changeWaiter, cause error) error {
 
 // quorumCountForError returns the vote counts of the last Paxos message, for use in errors. If a
 // majority granted the message, only Live is set.
-func (r *paxosRound) failureCount() (count quorum.Count) {
+func (r *paxosRound) quorumCountForError() (count quorum.Count) {
 	count.Live = r.pl.numLive(true)
 	granted := r.granted
 	if granted == 0 {
@@ -234,12 +234,12 @@ func (r *paxosRound) recordVote(v vote) {
 		v.answer.Accepted.Number); v.err != nil {
 		r.highestBallot[id] = unresponsiveBallot
 	}
-	if v.err == nil && len(r.causes) == 0 {
+	if v.err == nil && len(r.nodeFailures) == 0 {
 		return
 	}
 	node := id.String()
-	r.causes = slices.DeleteFunc(r.causes, func(c NodeFailure) bool { return c.Node == node })
+	r.nodeFailures = slices.DeleteFunc(r.nodeFailures, func(c NodeFailure) bool { return c.Node == node })
 	if v.err != nil {
-		r.causes = append(r.causes, NodeFailure{node, v.err})
+		r.nodeFailures = append(r.nodeFailures, NodeFailure{node, v.err})
 	}
 }

@@ -47,7 +47,7 @@ type paxosRound struct {
 	// granted the current message yet.
 	prevGranted        quorum.ReplicaSet
 	newerEpochOwners   quorum.ReplicaSet // owners that reported a newer epoch
-	causes             []NodeFailure     // latest error of each owner
+	nodeFailures       []NodeFailure     // latest error of each owner
 	recorder           voteRecorder
 	numBroadcasts      int
 	cannotAcceptOwners quorum.ReplicaSet // owners that returned a CannotAcceptError

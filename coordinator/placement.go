@@ -168,7 +168,7 @@ func (c *Coordinator) routeViaPrimary(r Route) Route {
 func (c *Coordinator) buildRoute(pl *placement, allowed quorum.ReplicaSet, strict bool) Route {
 	owner := pl.selfIndex >= 0 && pl.selfIndex < pl.numOwners
 	r := Route{IsOwner: owner, LocalFallback: pl.selfIndex >= 0 && !owner && !strict, NumLive: pl.numLive(strict)}
-	for _, id := range pl.sortSharedOwnersFirst(c.sortByLatency(pl, pl.nodes[:pl.numOwners])) {
+	for _, id := range pl.sortOwnersInBothLayoutsFirst(c.sortByLatency(pl, pl.nodes[:pl.numOwners])) {
 		switch {
 		case id == c.self, !allowed.Has(slices.Index(pl.nodes, id)):
 		case pl.nodeHealth(id) == Up:

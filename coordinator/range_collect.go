@@ -84,8 +84,8 @@ func (r *inflightRange) onAnswer(a rangeAnswer) []quorum.Action {
 	}
 	r.waiting = slices.DeleteFunc(r.waiting, func(replica int) bool { return replica == a.replica })
 	if a.err != nil {
-		r.causes = append(r.causes, NodeFailure{r.candidates[a.replica].node.String(), a.err})
-		r.recorder.recordAnswer(a.traceIndex, len(r.causes))
+		r.nodeFailures = append(r.nodeFailures, NodeFailure{r.candidates[a.replica].node.String(), a.err})
+		r.recorder.recordAnswer(a.traceIndex, len(r.nodeFailures))
 		if abort, ok := errors.AsType[*AbortError](a.err); ok {
 			r.abortErr = abort.Err
 			return nil
@@ -124,5 +124,5 @@ func (r *inflightRange) quorumError(cause error) error {
 	if r.tally.AbsenceUnconfirmed() {
 		kind = ErrAbsenceUnconfirmed
 	}
-	return r.pl.quorumError("range", kind, r.tally, r.causes, cause)
+	return r.pl.quorumError("range", kind, r.tally, r.nodeFailures, cause)
 }

@@ -62,20 +62,20 @@ func (pl *placement) putPlan(w int, strict bool) quorum.PutPlan {
 
 // sortOwnersInBothLayoutsFirst stably moves the nodes that are owners in both the current and the
 // next ring layout to the front.
-func (pl *placement) sortSharedOwnersFirst(owners []ring.NodeID) []ring.NodeID {
+func (pl *placement) sortOwnersInBothLayoutsFirst(owners []ring.NodeID) []ring.NodeID {
 	if pl.layoutOwnerSets == nil {
 		return owners
 	}
 	both := pl.layoutOwnerSets[0].Replicas & pl.layoutOwnerSets[1].Replicas
 	slices.SortStableFunc(owners, func(a, b ring.NodeID) int {
-		return sharedOwnerRank(pl, both, a) - sharedOwnerRank(pl, both, b)
+		return bothLayoutsSortKey(pl, both, a) - bothLayoutsSortKey(pl, both, b)
 	})
 	return owners
 }
 
 // bothLayoutsSortKey returns 0 if the node is in both, the set of nodes that are owners before and
 // after the rebalance. It returns 1 for all other nodes.
-func sharedOwnerRank(pl *placement, both quorum.ReplicaSet, id ring.NodeID) int {
+func bothLayoutsSortKey(pl *placement, both quorum.ReplicaSet, id ring.NodeID) int {
 	if both.Has(slices.Index(pl.nodes, id)) {
 		return 0
 	}

@@ -165,7 +165,7 @@ func (r *traceRecorder) finish(
 	return t
 }
 
-func dots(s causal.State) []causal.Dot {
+func versionDots(s causal.State) []causal.Dot {
 	out := make([]causal.Dot, len(s.Versions))
 	for i := range s.Versions {
 		out[i] = s.Versions[i].Dot

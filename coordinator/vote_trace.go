@@ -14,7 +14,7 @@ import (
 type voteRecorder struct {
 	traceRecorder
 	traceIndexes [ring.MaxReplicas * 2]int // per replica: trace entry of the last message
-	causes       []NodeFailure
+	nodeFailures []NodeFailure
 	// nodes lists the recipients of the messages, and traceEntry.replica is an index into it.
 	// Placement indexes cannot be used, because they refer to different nodes after a ring change.
 	nodes    []ring.NodeID
@@ -47,8 +47,8 @@ func (p *voteRecorder) recordBroadcast(pl *placement, kind register.Kind) {
 func (p *voteRecorder) recordVote(v vote) {
 	cause := 0
 	if v.err != nil {
-		p.causes = append(p.causes, NodeFailure{Err: v.err})
-		cause = len(p.causes)
+		p.nodeFailures = append(p.nodeFailures, NodeFailure{Err: v.err})
+		cause = len(p.nodeFailures)
 	}
 	p.recordAnswer(p.traceIndexes[v.replica], cause)
 }
@@ -59,7 +59,7 @@ func (p *voteRecorder) trace(
 	ctx context.Context, c *Coordinator, pl *placement, count quorum.Count, explain bool,
 ) *Trace {
 	p.explain = explain
-	return p.finish(ctx, c, pl, true, count, p.causes, func(m traceEntry) (node, hintFor ring.NodeID, fallback bool) {
+	return p.finish(ctx, c, pl, true, count, p.nodeFailures, func(m traceEntry) (node, hintFor ring.NodeID, fallback bool) {
 		return p.nodes[m.replica], ring.NodeID{}, false
 	})
 }

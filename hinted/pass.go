@@ -15,7 +15,7 @@ import (
 const maxBatchFailures = 3
 
 // errTargetDown stops the delivery of hints to a node that has gone down.
-var errDown = errors.New("the target node is down")
+var errTargetDown = errors.New("the target node is down")
 
 // passResult summarizes one pass over a target's hints.
 type passResult struct {
@@ -174,7 +174,7 @@ func (p *pass) throttle(ctx context.Context, batch []Handoff) error {
 			return err
 		}
 		if !p.changedOwnersOnly && !p.o.Members.FullyHealthy(p.target) {
-			return errDown
+			return errTargetDown
 		}
 	}
 	return nil

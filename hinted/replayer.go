@@ -30,7 +30,7 @@ type Replayer struct {
 
 // targetState is the scheduler's state for a node to which hints must be delivered. Only Run's
 // goroutine accesses it.
-type target struct {
+type targetState struct {
 	passRunning     bool
 	numFailedPasses int       // consecutive passes without progress
 	retryAt         time.Time // earliest start of the next pass
@@ -70,7 +70,7 @@ func (r *Replayer) Wake(id ring.NodeID) {
 // Run replays hints, including those stored before the node restarted, until ctx is done. It waits
 // for its goroutines before returning.
 func (r *Replayer) Run(ctx context.Context) {
-	targets := make(map[ring.NodeID]*target)
+	targets := make(map[ring.NodeID]*targetState)
 	results := make(chan *pass)
 	var passes sync.WaitGroup
 	defer passes.Wait()
@@ -95,7 +95,7 @@ func (r *Replayer) Run(ctx context.Context) {
 // a ring change, until all its hints have been checked for changed owners. It returns the delay
 // until it should be called again.
 func (r *Replayer) startDuePasses(
-	ctx context.Context, targets map[ring.NodeID]*target, results chan<- *pass, passes *sync.WaitGroup,
+	ctx context.Context, targets map[ring.NodeID]*targetState, results chan<- *pass, passes *sync.WaitGroup,
 ) time.Duration {
 	now, next, ringGen := r.o.Now(), pollInterval, r.ringGen.Load()
 	listed := make(map[ring.NodeID]bool)
@@ -104,7 +104,7 @@ func (r *Replayer) startDuePasses(
 		listed[id] = true
 		t := targets[id]
 		if t == nil {
-			t = &target{}
+			t = &targetState{}
 			targets[id] = t
 		}
 		up := r.o.Members.FullyHealthy(id)
@@ -136,7 +136,7 @@ func (r *Replayer) startDuePasses(
 }
 
 // finishPass records the result of a pass and decides when the next may start.
-func (r *Replayer) finishPass(t *target, done *pass) {
+func (r *Replayer) finishPass(t *targetState, done *pass) {
 	t.passRunning, t.progress = false, done.progress
 	if done.complete && done.numCorrupt != t.numCorruptHints {
 		r.counters.corrupt.Add(done.numCorrupt - t.numCorruptHints)
@@ -171,7 +171,7 @@ func (r *Replayer) finishPass(t *target, done *pass) {
 }
 
 // resetBackoffs cancels the backoff of the targets passed to Wake.
-func (r *Replayer) resetBackoffs(targets map[ring.NodeID]*target) {
+func (r *Replayer) resetBackoffs(targets map[ring.NodeID]*targetState) {
 	r.pendingWakes.Lock()
 	defer r.pendingWakes.Unlock()
 	for id := range r.pendingWakes.targets {

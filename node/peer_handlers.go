@@ -44,7 +44,7 @@ func (h peerHandlers) pushMetadata(ctx context.Context, from ring.NodeID, m *pb.
 }
 
 // serveBootstrapRequest serves a step of the vote by which nodes form a new cluster.
-func (h peerHandlers) propose(ctx context.Context, from ring.NodeID, m *pb.PeerRequest) (*pb.PeerReply, error) {
+func (h peerHandlers) serveBootstrapRequest(ctx context.Context, from ring.NodeID, m *pb.PeerRequest) (*pb.PeerReply, error) {
 	reply, err := h.n.metadataManager.HandleBootstrapRequest(ctx, from, m.GetPropose())
 	return &pb.PeerReply{Body: &pb.PeerReply_Propose{Propose: reply}}, err
 }
@@ -108,12 +108,12 @@ func (h peerHandlers) readChangeFeed(ctx context.Context, _ ring.NodeID, m *pb.P
 }
 
 // uploadBackupObject uploads a backup file to the archive at a peer's request.
-func (h peerHandlers) uploadObject(ctx context.Context, from ring.NodeID, m *pb.PeerRequest) (*pb.PeerReply, error) {
+func (h peerHandlers) uploadBackupObject(ctx context.Context, from ring.NodeID, m *pb.PeerRequest) (*pb.PeerReply, error) {
 	err := h.n.backup.Uploader.UploadObject(ctx, from, m.GetUploadObject())
 	return &pb.PeerReply{Body: &pb.PeerReply_UploadObject{UploadObject: &pb.UploadObjectReply{}}}, err
 }
 
-func (h peerHandlers) readObject(_ context.Context, from ring.NodeID, m *pb.PeerRequest) (*pb.PeerReply, error) {
+func (h peerHandlers) readBackupObject(_ context.Context, from ring.NodeID, m *pb.PeerRequest) (*pb.PeerReply, error) {
 	reply, err := h.n.backup.Uploader.ReadObject(from, m.GetReadObject())
 	return &pb.PeerReply{Body: &pb.PeerReply_ReadObject{ReadObject: reply}}, err
 }
@@ -126,7 +126,7 @@ func (h peerHandlers) pullAccessList(context.Context, ring.NodeID, *pb.PeerReque
 
 // reportNodeStatus serves a ListHints request. Besides hint statistics, that request can ask for
 // this node's repair lag, health and bucket usage.
-func (h peerHandlers) listHints(_ context.Context, _ ring.NodeID, m *pb.PeerRequest) (*pb.PeerReply, error) {
+func (h peerHandlers) reportNodeStatus(_ context.Context, _ ring.NodeID, m *pb.PeerRequest) (*pb.PeerReply, error) {
 	return &pb.PeerReply{Body: &pb.PeerReply_ListHints{ListHints: h.n.admin.LocalNodeReport(m.GetListHints())}}, nil
 }
 

@@ -69,7 +69,7 @@ func PlanChanges(l *Layout, changes []Change, version uint64) (*Layout, error) {
 	if len(changes) == 0 {
 		return nil, fmt.Errorf("%w: no changes were requested", ErrInvalidChange)
 	}
-	s := changeSet{base: l, members: make(map[NodeID]Member), seen: make(map[NodeID]bool),
+	s := changeSet{base: l, members: make(map[NodeID]Member), changedNodes: make(map[NodeID]bool),
 		replacements: make(map[NodeID]Member)}
 	for _, m := range l.members {
 		s.members[m.ID] = m
@@ -104,13 +104,13 @@ func PlanChanges(l *Layout, changes []Change, version uint64) (*Layout, error) {
 type changeSet struct {
 	base         *Layout           // the layout before the changes
 	members      map[NodeID]Member // the members after the changes so far
-	seen         map[NodeID]bool
+	changedNodes map[NodeID]bool
 	replacements map[NodeID]Member // keyed by the ID of the replaced node
 }
 
 // apply adds c to the set. It returns the reason why c is invalid, or "" on success.
 func (s *changeSet) apply(c Change) string {
-	if reason := s.markSeen(c.Node); reason != "" {
+	if reason := s.markNodeChanged(c.Node); reason != "" {
 		return reason
 	}
 	m, member := s.base.Member(c.Node)
@@ -128,7 +128,7 @@ func (s *changeSet) apply(c Change) string {
 		delete(s.members, c.Node)
 		return ""
 	case ReplaceNode:
-		if reason := s.markSeen(c.With); reason != "" {
+		if reason := s.markNodeChanged(c.With); reason != "" {
 			return reason
 		}
 		if _, member := s.base.Member(c.With); member {
@@ -150,14 +150,14 @@ func (s *changeSet) apply(c Change) string {
 
 // markNodeChanged records that a change refers to id. It returns the reason why that is invalid, or
 // "".
-func (s *changeSet) markSeen(id NodeID) string {
+func (s *changeSet) markNodeChanged(id NodeID) string {
 	switch {
 	case id.IsZero():
 		return "no node was specified"
-	case s.seen[id]:
+	case s.changedNodes[id]:
 		return fmt.Sprintf("node %v appears in more than one change; keep only one of them", id)
 	}
-	s.seen[id] = true
+	s.changedNodes[id] = true
 	return ""
 }
 

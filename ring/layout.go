@@ -47,7 +47,7 @@ type Layout struct {
 	// preferenceCache holds, for each partition, the first nodes of its preference list: the owners
 	// and their fallbacks. It is filled lazily without a lock, because concurrent callers store
 	// equal lists.
-	prefixCache []atomic.Pointer[[]NodeID]
+	preferenceCache []atomic.Pointer[[]NodeID]
 }
 
 // newLayout returns a layout with its derived tables. It retains members and owners, which the
@@ -55,14 +55,14 @@ type Layout struct {
 // each row holds distinct member indexes.
 func newLayout(version uint64, members []Member, partitions, replicas int, owners []uint16) *Layout {
 	l := &Layout{
-		version:        version,
-		members:        members,
-		topology:       newTopology(members),
-		replicas:       replicas,
-		partitionShift: uint(64 - bits.TrailingZeros(uint(partitions))),
-		owners:         owners,
-		ids:            make([]NodeID, len(owners)),
-		prefixCache:    make([]atomic.Pointer[[]NodeID], partitions),
+		version:         version,
+		members:         members,
+		topology:        newTopology(members),
+		replicas:        replicas,
+		partitionShift:  uint(64 - bits.TrailingZeros(uint(partitions))),
+		owners:          owners,
+		ids:             make([]NodeID, len(owners)),
+		preferenceCache: make([]atomic.Pointer[[]NodeID], partitions),
 	}
 	for i, o := range owners {
 		l.ids[i] = members[o].ID
@@ -80,7 +80,7 @@ func (l *Layout) Renumber(version uint64) *Layout {
 func (l *Layout) Version() uint64 { return l.version }
 
 // Partitions returns Q, the number of equal-sized token ranges in the ring. It is a power of two.
-func (l *Layout) Partitions() int { return len(l.prefixCache) }
+func (l *Layout) Partitions() int { return len(l.preferenceCache) }
 
 // Replicas returns the length of the owner lists, which is the highest replication factor that the
 // layout can satisfy.
@@ -106,7 +106,7 @@ func (l *Layout) PartitionOf(t Token) int { return int(t >> l.partitionShift) }
 
 // PartitionRange returns the first and last tokens of partition p, inclusive.
 func (l *Layout) PartitionRange(p int) (first, last Token) {
-	_ = &l.prefixCache[p]
+	_ = &l.preferenceCache[p]
 	first = Token(p) << l.partitionShift
 	return first, first | (1<<l.partitionShift - 1)
 }
@@ -114,7 +114,7 @@ func (l *Layout) PartitionRange(p int) (first, last Token) {
 // Owners returns the first n owners of partition p, in order. n is clamped to [0, Replicas()]. The
 // caller must not modify the slice.
 func (l *Layout) Owners(p, n int) []NodeID {
-	_ = &l.prefixCache[p]
+	_ = &l.preferenceCache[p]
 	n = min(max(n, 0), l.replicas)
 	start := p * l.replicas
 	return l.ids[start : start+n : start+n]
@@ -128,12 +128,12 @@ func (l *Layout) IsOwner(p, n int, id NodeID) bool {
 // Share returns the number of partitions that id owns at replication factor n, and its fraction of
 // all partition replicas, from 0 to 1.
 func (l *Layout) Share(id NodeID, n int) (partitions int, share float64) {
-	for p := range l.prefixCache {
+	for p := range l.preferenceCache {
 		if l.IsOwner(p, n, id) {
 			partitions++
 		}
 	}
-	all := len(l.prefixCache) * min(max(n, 0), l.replicas)
+	all := len(l.preferenceCache) * min(max(n, 0), l.replicas)
 	return partitions, float64(partitions) / float64(max(all, 1))
 }
 

@@ -65,7 +65,7 @@ type annealer struct {
 	rowsByNode [][]int
 	// indexInRowsByNode[p*replicas+m] is where partition p appears in the rowsByNode list of its
 	// owner at position m. It allows removal from that list in constant time.
-	rowIndex []int
+	indexInRowsByNode []int
 
 	// pairCounts[node*len(zoneSize)+zone] counts how often the node shares a partition with a node
 	// of that zone. It is nil unless diversifyZonePairs is running.
@@ -90,7 +90,7 @@ func (pl *planner) anneal() {
 		totalBudget -= budget
 		attempts := min(budget, attemptsPerRow*len(a.nonzeroCostRows.rows))
 		for ; attempts > 0 && attempts <= budget; attempts *= 2 {
-			if a.run(attempts); a.totalCost < bestCost {
+			if a.coolDown(attempts); a.totalCost < bestCost {
 				copy(best, a.cells)
 				bestCost = a.totalCost
 			}
@@ -115,7 +115,7 @@ func (a *annealer) avoidableMoves() int {
 		}
 	}
 	if !a.onlyAddsNodes {
-		return n - a.gainedSlots()[prefix-1]
+		return n - a.partitionsGained()[prefix-1]
 	}
 	// When nodes are only added, an existing node rarely needs more partitions than it had. Treat a
 	// gain as necessary only if the node was below its minimum partition count (minSlots).
@@ -130,7 +130,7 @@ func (a *annealer) avoidableMoves() int {
 
 // partitionsGained compares each existing node's partition count with its count in the previous
 // layout, and sums the increases. Element N-1 of the result is the sum for replication factor N.
-func (pl *planner) gainedSlots() []int {
+func (pl *planner) partitionsGained() []int {
 	sum := make([]int, pl.replicas)
 	oldCounts := pl.prefixCounts(pl.countColumns(pl.previousCells))
 	for idx, count := range pl.prefixCounts(pl.countColumns(pl.cells)) {
@@ -143,7 +143,7 @@ func (pl *planner) gainedSlots() []int {
 
 // coolDown tries the given number of random changes to the layout while it lowers the annealing
 // temperature to almost zero. It stops early if the data movement cost reaches its lower bound.
-func (a *annealer) run(attempts int) {
+func (a *annealer) coolDown(attempts int) {
 	lowerBound := a.minCost()
 	for i := range coolingSteps {
 		a.inverseTemp = initialInverseTemp * coolingSteps / (coolingSteps - i)
@@ -159,15 +159,15 @@ func (a *annealer) run(attempts int) {
 func newAnnealer(pl *planner, pass int) *annealer {
 	counts := pl.countColumns(pl.cells)
 	a := &annealer{
-		planner:         pl,
-		slotBounds:      pl.computeBounds(counts),
-		rng:             splitMix(hashInts(uint64(pl.partitions), uint64(len(pl.members)), uint64(pass))),
-		surplusSlots:    pl.prefixCounts(counts),
-		rowCosts:        make([]int, pl.partitions),
-		nonzeroCostRows: newRowSet(pl.partitions),
-		highCostRows:    newRowSet(pl.partitions),
-		rowsByNode:      make([][]int, len(counts)),
-		rowIndex:        make([]int, len(pl.cells)),
+		planner:           pl,
+		slotBounds:        pl.computeBounds(counts),
+		rng:               splitMix(hashInts(uint64(pl.partitions), uint64(len(pl.members)), uint64(pass))),
+		surplusSlots:      pl.prefixCounts(counts),
+		rowCosts:          make([]int, pl.partitions),
+		nonzeroCostRows:   newRowSet(pl.partitions),
+		highCostRows:      newRowSet(pl.partitions),
+		rowsByNode:        make([][]int, len(counts)),
+		indexInRowsByNode: make([]int, len(pl.cells)),
 	}
 	for idx, n := range counts {
 		a.surplusSlots[idx] -= a.minSlots[idx]
@@ -194,7 +194,7 @@ func newAnnealer(pl *planner, pass int) *annealer {
 // minCost returns a lower bound on the cost of any layout in which each node owns as many
 // partitions as it does now.
 func (a *annealer) minCost() (cost int) {
-	for m, slots := range a.gainedSlots() {
+	for m, slots := range a.partitionsGained() {
 		cost += slots * newOwnerCost[m]
 	}
 	return cost
@@ -244,15 +244,15 @@ func (s *rowSet) setPresent(p int, present bool) {
 // addToRowsByNode records in a.rowsByNode that node is at position m of partition p's owner list.
 func (a *annealer) addToRowsByNode(p, m, node int) {
 	rows := &a.rowsByNode[m*len(a.members)+node]
-	a.rowIndex[p*a.replicas+m] = len(*rows)
+	a.indexInRowsByNode[p*a.replicas+m] = len(*rows)
 	*rows = append(*rows, p)
 }
 
 // removeFromRowsByNode undoes addToRowsByNode.
 func (a *annealer) removeFromRowsByNode(p, m, node int) {
 	rows := &a.rowsByNode[m*len(a.members)+node]
-	idx, last := a.rowIndex[p*a.replicas+m], (*rows)[len(*rows)-1]
-	(*rows)[idx], a.rowIndex[last*a.replicas+m] = last, idx
+	idx, last := a.indexInRowsByNode[p*a.replicas+m], (*rows)[len(*rows)-1]
+	(*rows)[idx], a.indexInRowsByNode[last*a.replicas+m] = last, idx
 	*rows = (*rows)[:len(*rows)-1]
 }
 
@@ -352,9 +352,9 @@ func (a *annealer) trySwap(p, q, m int) {
 	for ; swapped != 0; swapped &= swapped - 1 {
 		x := bits.TrailingZeros(swapped)
 		atP, atQ := p*a.replicas+x, q*a.replicas+x
-		a.rowsByNode[x*len(a.members)+p0[x]][a.rowIndex[atP]] = q
-		a.rowsByNode[x*len(a.members)+q0[x]][a.rowIndex[atQ]] = p
-		a.rowIndex[atP], a.rowIndex[atQ] = a.rowIndex[atQ], a.rowIndex[atP]
+		a.rowsByNode[x*len(a.members)+p0[x]][a.indexInRowsByNode[atP]] = q
+		a.rowsByNode[x*len(a.members)+q0[x]][a.indexInRowsByNode[atQ]] = p
+		a.indexInRowsByNode[atP], a.indexInRowsByNode[atQ] = a.indexInRowsByNode[atQ], a.indexInRowsByNode[atP]
 		p0[x], q0[x] = p1[x], q1[x]
 	}
 	a.setRowCost(p, costP)

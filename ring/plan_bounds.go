@@ -27,7 +27,7 @@ func (pl *planner) computeBounds(quota []int) *slotBounds {
 		for i := range members {
 			total[i] += quota[m*members+i]
 		}
-		pool := pl.slotPools(m, total)
+		pool := pl.exchangePools(m, total)
 		b.exchangePool = append(b.exchangePool, pool...)
 		// Partitions are assigned in ascending order of slotPriority. For each pool of nodes, find
 		// the priority of the last assignment that was made and of the first that was not. If they
@@ -71,7 +71,7 @@ func (pl *planner) zoneCapacity(m, z int) int {
 //
 // The weight of a zone or datacenter can entitle it to more replicas than zoneCapacity or
 // dcCapacity allows. Its nodes then form a separate pool. All other nodes are in pool 0.
-func (pl *planner) slotPools(m int, total []int) (pool []int) {
+func (pl *planner) exchangePools(m int, total []int) (pool []int) {
 	zones, numDCs := len(pl.zoneSize), len(pl.dcSize)
 	zoneSlots, dcSlots := make([]int, zones), make([]int, numDCs)
 	zoneNext, dcNext := slices.Repeat([]float64{math.Inf(1)}, zones), slices.Repeat([]float64{math.Inf(1)}, numDCs)

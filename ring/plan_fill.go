@@ -193,7 +193,7 @@ func (pl *planner) fillRemainingHoles(m int) {
 		best := emptyCell
 		for _, fits := range []func(p, m, node int) bool{pl.fits, pl.fitsPrefix} {
 			for node := range pl.members {
-				if fits(p, m, node) && (best == emptyCell || pl.deficit(m, node) > pl.deficit(m, best)) {
+				if fits(p, m, node) && (best == emptyCell || pl.quotaDeficit(m, node) > pl.quotaDeficit(m, best)) {
 					best = node
 				}
 			}
@@ -215,7 +215,7 @@ func (pl *planner) fillRemainingHoles(m int) {
 
 // quotaDeficit returns how many more partitions node needs to meet its quotas for owner list
 // positions m and m+1.
-func (pl *planner) deficit(m, node int) int {
+func (pl *planner) quotaDeficit(m, node int) int {
 	n := *pl.unmetQuotaAt(m, node)
 	if m+1 < pl.replicas {
 		n += *pl.unmetQuotaAt(m+1, node)

@@ -41,7 +41,7 @@ type newNodeInserter struct {
 
 	// maxBalancedN is the highest replication factor at which an insertion must leave every node
 	// its minimum partition count. insert lowers it if no such insertion exists.
-	firstRelaxedColumn int
+	maxBalancedN int
 	// current is the candidate insertion being built, and best is the highest-scoring one so far.
 	current, best displacementChain
 }
@@ -157,7 +157,7 @@ func (j *newNodeInserter) insert(m, node, seed int) bool {
 	start := int(hashInts(uint64(m), uint64(node), uint64(seed)) % uint64(j.partitions))
 	// At first, no node may fall below its minimum partition count. If that fails, allow it at
 	// replication factors above typicalReplicas, and finally at all of them.
-	for _, j.firstRelaxedColumn = range []int{j.replicas, typicalReplicas, 0} {
+	for _, j.maxBalancedN = range []int{j.replicas, typicalReplicas, 0} {
 		j.best.row = emptyCell
 		for i, numValidRows := 0, 0; i < j.partitions && numValidRows < j.numCandidates &&
 			j.rowsExamined < maxJoinWork; i++ {
@@ -243,7 +243,7 @@ func (j *newNodeInserter) displacementScore(m, node int) (gain int64, ok bool) {
 	}
 	// Give more weight to replication factors at which the new nodes need few more partitions,
 	// because few chances remain to correct an imbalance there.
-	return gain << 20 / int64(j.remainingSlots[m]), m >= j.firstRelaxedColumn || j.surplusSlots[idx] > 0
+	return gain << 20 / int64(j.remainingSlots[m]), m >= j.maxBalancedN || j.surplusSlots[idx] > 0
 }
 
 // applyBest applies j.best, which inserts a new node at position m of an owner list, and updates

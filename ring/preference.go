@@ -73,10 +73,10 @@ func (l *Layout) AppendPreflist(dst []Target, p, n int, up func(NodeID) bool) []
 // preferencePrefix returns a prefix of partition p's preference list that includes the eligible
 // coordinators for every replication factor.
 func (l *Layout) preferencePrefix(p int) []NodeID {
-	if cached := l.prefixCache[p].Load(); cached != nil {
+	if cached := l.preferenceCache[p].Load(); cached != nil {
 		return *cached
 	}
 	head := l.buildPreference(p, min(2*l.replicas, len(l.members)))
-	l.prefixCache[p].Store(&head)
+	l.preferenceCache[p].Store(&head)
 	return head
 }

@@ -73,8 +73,8 @@ func (w *preferenceWalker) walk(p, numListed int, needMore func() bool) {
 		w.add(m)
 	}
 	w.resetPasses()
-	for i, numVisited := 1, l.replicas; i < len(l.prefixCache) && numVisited < numListed && needMore(); i++ {
-		for _, m := range l.ownerIndexes((p + i) % len(l.prefixCache)) {
+	for i, numVisited := 1, l.replicas; i < len(l.preferenceCache) && numVisited < numListed && needMore(); i++ {
+		for _, m := range l.ownerIndexes((p + i) % len(l.preferenceCache)) {
 			if !w.visited[m] {
 				numVisited++
 				w.visit(m)

@@ -16,9 +16,9 @@ import (
 
 // Purger purges tombstones, old causal history and expired values below the GC thresholds.
 type Purger struct {
-	store  *storage.Store
-	state  *metadata.Manager
-	logger *slog.Logger
+	store           *storage.Store
+	metadataManager *metadata.Manager
+	logger          *slog.Logger
 	// wake signals Run to start a pass. It has capacity 1.
 	wake chan struct{}
 
@@ -28,7 +28,7 @@ type Purger struct {
 
 // NewPurger returns a Purger that is idle until Run is called.
 func NewPurger(store *storage.Store, state *metadata.Manager, logger *slog.Logger) *Purger {
-	return &Purger{store: store, state: state, logger: logger, wake: make(chan struct{}, 1)}
+	return &Purger{store: store, metadataManager: state, logger: logger, wake: make(chan struct{}, 1)}
 }
 
 // TriggerPurge asks Run to make a garbage collection pass. It does not block.
@@ -46,7 +46,7 @@ func (p *Purger) Stats() (purged, removed uint64) {
 // done.
 func (p *Purger) Run(ctx context.Context) {
 	buckets := func(bucket uint64) (int, causal.Policy) {
-		snap := p.state.Snapshot()
+		snap := p.metadataManager.Snapshot()
 		if b, ok := snap.BucketByID(bucket); ok && !snap.IsBucketDropped(bucket) {
 			return b.Group, b.Policy
 		}

@@ -93,7 +93,7 @@ type Detector struct {
 // must already be loaded.
 func Open(o Options, startClockBound causal.HLC) (*Detector, error) {
 	d := &Detector{
-		opts: o, startClockBound: startClockBound, peerClockBounds: newClockPositions(),
+		opts: o, startClockBound: startClockBound, peerClockBounds: newPeerClockBounds(),
 		peerLogPositions: newLogPositions(),
 		rollbackSem:      make(chan struct{}, 1),
 	}

@@ -21,7 +21,7 @@ type logPositions struct {
 	// versionAtLastConfirmation is the value that the change counter peerPositions.version had when
 	// a peer last confirmed this node's log position. saveConfirmations skips its write if that
 	// version is already on disk.
-	confirmedVersion uint64
+	versionAtLastConfirmation uint64
 }
 
 func newLogPositions() *logPositions {
@@ -51,7 +51,7 @@ func (l *logPositions) markAllUnconfirmed(startPosition uint64, members []ring.N
 // sends the record back to that member.
 func (l *logPositions) recordedPosition(id ring.NodeID) *pb.RememberedLog {
 	pos, _ := l.get(id)
-	return &pb.RememberedLog{Process: pos.processID, Acknowledged: pos.current, Earlier: pos.maxBeforeRestart}
+	return &pb.RememberedLog{Process: pos.processID, Acknowledged: pos.maxSinceRestart, Earlier: pos.maxBeforeRestart}
 }
 
 // confirmOrDetectRollback checks r, a member's record of this node's log position. It considers
@@ -82,7 +82,7 @@ func (l *logPositions) confirmOrDetectRollback(
 		pos.unconfirmedStartPosition = 0
 		l.byNode[id] = pos
 		l.markChangedLocked()
-		l.confirmedVersion = l.version
+		l.versionAtLastConfirmation = l.version
 	}
 	return 0
 }
@@ -97,7 +97,7 @@ func (l *logPositions) confirmAll() {
 		l.byNode[id] = pos
 	}
 	l.markChangedLocked()
-	l.confirmedVersion = l.version
+	l.versionAtLastConfirmation = l.version
 }
 
 // saveConfirmations durably records which members have confirmed that this node's log was not
@@ -108,7 +108,7 @@ func (l *logPositions) confirmAll() {
 // It would compare 150 with the still unconfirmed 100, and detect a false rollback.
 func (l *logPositions) saveConfirmations(s *storage.Store) error {
 	l.mu.Lock()
-	confirmed := l.confirmedVersion
+	confirmed := l.versionAtLastConfirmation
 	l.mu.Unlock()
 	if l.durableVersion.Load() >= confirmed {
 		return nil

@@ -47,14 +47,14 @@ func newPeerPositions(metaKey string, numFields int) *peerPositions {
 // peerPosition's processID, four supersededProcesses, maxSinceRestart and maxBeforeRestart.
 const numClockFields = 7
 
-func newClockPositions() *peerPositions { return newPeerPositions("node/remembered", numClockFields) }
+func newPeerClockBounds() *peerPositions { return newPeerPositions("node/remembered", numClockFields) }
 
 // peerPosition records the values reported by one member, before and since its last restart. The
 // value is a clock bound or a log position, and normally never decreases, even across restarts.
 type peerPosition struct {
 	processID           uint64
 	supersededProcesses [4]uint64 // earlier process IDs, most recent first
-	current             uint64    // highest value reported by the member's current process
+	maxSinceRestart     uint64    // highest value reported by the member's current process
 	maxBeforeRestart    uint64    // highest value reported by earlier processes
 	// unconfirmedStartPosition is this node's own write-ahead log position at startup, not the
 	// member's. It is kept until the member's record of this node confirms that the disk was not
@@ -71,12 +71,12 @@ func (pos peerPosition) advance(process, value uint64) peerPosition {
 		return pos
 	}
 	if pos.processID != process {
-		pos.maxBeforeRestart = max(pos.maxBeforeRestart, pos.current)
-		pos.current = 0
+		pos.maxBeforeRestart = max(pos.maxBeforeRestart, pos.maxSinceRestart)
+		pos.maxSinceRestart = 0
 		copy(pos.supersededProcesses[1:], pos.supersededProcesses[:])
 		pos.supersededProcesses[0], pos.processID = pos.processID, process
 	}
-	pos.current = max(pos.current, value)
+	pos.maxSinceRestart = max(pos.maxSinceRestart, value)
 	return pos
 }
 
@@ -122,7 +122,7 @@ func (p *peerPositions) encode() ([]byte, uint64) {
 	b := append(make([]byte, 0, 1+len(p.byNode)*p.entrySize()), positionsFormatVersion)
 	for _, id := range slices.SortedFunc(maps.Keys(p.byNode), ring.NodeID.Compare) {
 		pos := p.byNode[id]
-		fields := [8]uint64{0: pos.processID, 5: pos.current, 6: pos.maxBeforeRestart, 7: pos.unconfirmedStartPosition}
+		fields := [8]uint64{0: pos.processID, 5: pos.maxSinceRestart, 6: pos.maxBeforeRestart, 7: pos.unconfirmedStartPosition}
 		copy(fields[1:], pos.supersededProcesses[:])
 		b = append(b, id[:]...)
 		for _, n := range fields[:p.numPersistedFields] {
@@ -154,7 +154,7 @@ func (p *peerPositions) decode(b []byte) (map[ring.NodeID]peerPosition, error) {
 			n[i] = binary.BigEndian.Uint64(b[len(id)+8*i:])
 		}
 		out[id] = peerPosition{
-			processID: n[0], supersededProcesses: [4]uint64(n[1:5]), current: n[5], maxBeforeRestart: n[6],
+			processID: n[0], supersededProcesses: [4]uint64(n[1:5]), maxSinceRestart: n[5], maxBeforeRestart: n[6],
 			unconfirmedStartPosition: n[7],
 		}
 	}
@@ -237,7 +237,7 @@ func (d *Detector) RunClockBoundSaver(ctx context.Context) {
 // ID.
 func (d *Detector) PeerClockBound(id ring.NodeID, process uint64) causal.HLC {
 	if pos, _ := d.peerClockBounds.get(id); pos.processID == process {
-		return causal.HLC(pos.current)
+		return causal.HLC(pos.maxSinceRestart)
 	}
 	return 0
 }

@@ -15,7 +15,7 @@ import (
 )
 
 func TestPeerPositions(t *testing.T) {
-	r := newClockPositions()
+	r := newPeerClockBounds()
 	a := ring.NodeID{1}
 	for i, step := range []struct {
 		process, bound, want uint64
@@ -41,12 +41,12 @@ func TestPeerPositionsEncoding(t *testing.T) {
 		memory *peerPositions
 		want   string
 	}{
-		{newClockPositions(), ""},
+		{newPeerClockBounds(), ""},
 		{newLogPositions().peerPositions, "0000000000000008"},
 	} {
 		r := c.memory
 		r.byNode[ring.NodeID{2}] = peerPosition{processID: 1, supersededProcesses: [4]uint64{2, 3, 4, 5},
-			current: 6, maxBeforeRestart: 7, unconfirmedStartPosition: 8}
+			maxSinceRestart: 6, maxBeforeRestart: 7, unconfirmedStartPosition: 8}
 		b, _ := r.encode()
 		want := "0102000000000000000000000000000000" +
 			"0000000000000001" + "0000000000000002000000000000000300000000000000040000000000000005" + "0000000000000006" + "0000000000000007" + c.want
@@ -58,7 +58,7 @@ func TestPeerPositionsEncoding(t *testing.T) {
 
 func TestPeerPositionsRoundTrip(t *testing.T) {
 	rng := rand.New(rand.NewPCG(1, 2))
-	r := newClockPositions()
+	r := newPeerClockBounds()
 	for range 1000 {
 		r.record(ring.NodeID{byte(1 + rng.IntN(9))}, 1+rng.Uint64N(9), rng.Uint64N(1000), allMembers)
 		b, _ := r.encode()
@@ -82,7 +82,7 @@ func TestPeerPositionsAreSaved(t *testing.T) {
 		t.Fatal(err)
 	}
 	d := &Detector{opts: Options{Store: store, Logger: slog.New(slog.DiscardHandler)},
-		peerClockBounds: newClockPositions(), peerLogPositions: newLogPositions()}
+		peerClockBounds: newPeerClockBounds(), peerLogPositions: newLogPositions()}
 	clocks := d.peerClockBounds
 	due := func() bool { return len(clocks.changedCh) > 0 }
 	if due() {
@@ -97,7 +97,7 @@ func TestPeerPositionsAreSaved(t *testing.T) {
 	if clocks.record(ring.NodeID{1}, 7, 90, allMembers); due() {
 		t.Error("nothing is new, and it is to be saved")
 	}
-	again := &Detector{opts: d.opts, peerClockBounds: newClockPositions(), peerLogPositions: newLogPositions()}
+	again := &Detector{opts: d.opts, peerClockBounds: newPeerClockBounds(), peerLogPositions: newLogPositions()}
 	if err := again.loadPeerPositions(); err != nil || again.PeerClockBound(ring.NodeID{1}, 7) != 100 || again.PeerClockBound(ring.NodeID{1}, 8) != 0 {
 		t.Errorf("%v was loaded, %v", again.peerClockBounds.byNode, err)
 	}

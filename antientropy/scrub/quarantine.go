@@ -23,7 +23,7 @@ const (
 	// frequently read corrupt item cannot keep a CPU busy.
 	minRepairPause = 50 * time.Millisecond
 	// quarantinePageSize is the number of quarantined items that one call to Quarantine.List returns.
-	damagedPageSize = 256
+	quarantinePageSize = 256
 )
 
 var (
@@ -107,7 +107,7 @@ func (s *Scrubber) quarantineCorrupt(ctx context.Context) (numQuarantined int) {
 // and the last error.
 func (s *Scrubber) repairAllDamaged(ctx context.Context) (remaining int, lastErr error) {
 	for after := (*storage.Key)(nil); ; {
-		page, err := s.opts.Store.Quarantine().List(after, damagedPageSize)
+		page, err := s.opts.Store.Quarantine().List(after, quarantinePageSize)
 		if err != nil {
 			return remaining + 1, err
 		}
@@ -126,7 +126,7 @@ func (s *Scrubber) repairAllDamaged(ctx context.Context) (remaining int, lastErr
 					"key", storage.LoggedKey(storage.AppendKey(nil, page[i])))
 			}
 		}
-		if len(page) < damagedPageSize {
+		if len(page) < quarantinePageSize {
 			return remaining, lastErr
 		}
 		after = &page[len(page)-1]

@@ -79,12 +79,12 @@ type Scrubber struct {
 	repairWake chan struct{}
 	// indexScrubWake tells RunIndexLoop that a scrub pass over the item records has ended. It has
 	// capacity 1.
-	indexWake chan struct{}
+	indexScrubWake chan struct{}
 }
 
 // New returns a Scrubber that is idle until Run, RunIndexLoop and RunRepairLoop are called.
 func New(o Options) *Scrubber {
-	return &Scrubber{opts: o, repairWake: make(chan struct{}, 1), indexWake: make(chan struct{}, 1)}
+	return &Scrubber{opts: o, repairWake: make(chan struct{}, 1), indexScrubWake: make(chan struct{}, 1)}
 }
 
 // TriggerRepair wakes the loop that repairs damaged items. It does not block.
@@ -170,7 +170,7 @@ func (s *Scrubber) scrubPass(ctx context.Context, p storage.ScrubProgress) (stor
 	}
 	p = storage.ScrubProgress{LastStartMillis: p.CurrentStartMillis, LastEndMillis: s.opts.Clock.WallTime().UnixMilli()}
 	s.lastPassMillis.Store(p.LastEndMillis)
-	workers.Notify(s.indexWake)
+	workers.Notify(s.indexScrubWake)
 	s.opts.Logger.Info("scrub finished",
 		"records", total.Items, "corrupt", total.CorruptItems, "leaves_mended", total.CorrectedLeaves,
 		"took", time.Duration(p.LastEndMillis-p.LastStartMillis)*time.Millisecond)
@@ -187,7 +187,7 @@ func (s *Scrubber) RunIndexLoop(ctx context.Context) {
 	for indexes := s.opts.Store.Indexes(); ctx.Err() == nil; {
 		if !indexes.HasUnfinishedScrub() {
 			select {
-			case <-s.indexWake:
+			case <-s.indexScrubWake:
 			case <-ctx.Done():
 				return
 			}

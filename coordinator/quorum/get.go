@@ -129,7 +129,7 @@ func (g *Get) Start() []Action {
 // toward several quorums (see OwnerSet), so that a read during a rebalance needs few extra
 // messages.
 func (g *Get) initialReplicas() (chosen ReplicaSet) {
-	var have setCounts
+	var have ownerSetCounts
 	for {
 		replica := g.nextCandidate(g.sets.unsatisfied(have, g.sets.quorumSizes()), chosen)
 		if replica < 0 {
@@ -144,7 +144,7 @@ func (g *Get) initialReplicas() (chosen ReplicaSet) {
 // belong to an owner set in wanted, must not have been contacted, and must not be in excluded.
 // Owners are preferred to fallbacks. Ties go to the replica that is in more of the wanted sets, and
 // then to the lowest index.
-func (g *Get) nextCandidate(wanted setMask, excluded ReplicaSet) int {
+func (g *Get) nextCandidate(wanted ownerSetMask, excluded ReplicaSet) int {
 	best, bestScore := -1, 0
 	for replica := range g.replicas {
 		if g.replicas[replica].asked || excluded.Has(replica) {
@@ -306,7 +306,7 @@ func (g *Get) updateVerdict() {
 	if g.verdict != ReadPending {
 		return
 	}
-	var usable setCounts
+	var usable ownerSetCounts
 	found := false
 	for i := range g.replicas {
 		p := &g.replicas[i]
@@ -431,7 +431,7 @@ func (g *Get) anyReplica(f func(*getReplica) bool) bool {
 }
 
 // countPerSet counts, per owner set, the replicas for which f returns true.
-func (g *Get) countPerSet(f func(*getReplica) bool) (n setCounts) {
+func (g *Get) countPerSet(f func(*getReplica) bool) (n ownerSetCounts) {
 	for i := range g.replicas {
 		if f(&g.replicas[i]) {
 			g.sets.countReplica(&n, i)

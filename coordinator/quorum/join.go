@@ -114,7 +114,7 @@ func (p *getReplica) canWriteBack() bool {
 // nextWriteBackTarget picks the next replica to receive the merged state. unsatisfied holds the
 // owner sets (see OwnerSet) that need more copies. It prefers replicas that have answered, then
 // uncontacted ones, then unresponsive ones. Ties go to the replica that is in more of those sets.
-func (g *Get) nextWriteBackTarget(unsatisfied setMask) int {
+func (g *Get) nextWriteBackTarget(unsatisfied ownerSetMask) int {
 	best, bestScore := -1, 0
 	for replica := range g.replicas {
 		p := &g.replicas[replica]
@@ -141,7 +141,7 @@ func (g *Get) writeBack(replica int) Action {
 }
 
 // requiredHolders returns, per owner set, how many replicas must hold the merged state.
-func (g *Get) requiredHolders() (need setCounts) {
+func (g *Get) requiredHolders() (need ownerSetCounts) {
 	for i := range g.sets {
 		need[i] = int8(g.sets[i].minHolders())
 	}

@@ -50,9 +50,9 @@ func firstNReplicas(n int) ReplicaSet { return 1<<max(0, n) - 1 }
 const MaxOwnerSets = 14
 
 // ownerSetCounts holds one counter per owner set.
-type setCounts [MaxOwnerSets]int8
+type ownerSetCounts [MaxOwnerSets]int8
 
-func (t setCounts) plus(u setCounts) setCounts {
+func (t ownerSetCounts) plus(u ownerSetCounts) ownerSetCounts {
 	for i := range u {
 		t[i] += u[i]
 	}
@@ -60,7 +60,7 @@ func (t setCounts) plus(u setCounts) setCounts {
 }
 
 // ownerSetMask is a bit set of owner set indexes.
-type setMask uint16
+type ownerSetMask uint16
 
 // ownerSets lists the owner sets of a request. It is never empty.
 type ownerSets []OwnerSet
@@ -74,7 +74,7 @@ func newOwnerSets(plan []OwnerSet, single OwnerSet) ownerSets {
 }
 
 // countReplica increments the counter of each set that contains the replica.
-func (s ownerSets) countReplica(t *setCounts, replica int) {
+func (s ownerSets) countReplica(t *ownerSetCounts, replica int) {
 	for i := range s {
 		if s[i].Replicas.Has(replica) {
 			t[i]++
@@ -83,7 +83,7 @@ func (s ownerSets) countReplica(t *setCounts, replica int) {
 }
 
 // containing returns the sets that contain the replica.
-func (s ownerSets) containing(replica int) (mask setMask) {
+func (s ownerSets) containing(replica int) (mask ownerSetMask) {
 	for i := range s {
 		if s[i].Replicas.Has(replica) {
 			mask |= 1 << i
@@ -93,7 +93,7 @@ func (s ownerSets) containing(replica int) (mask setMask) {
 }
 
 // quorumSizes returns the quorum size of each set.
-func (s ownerSets) quorumSizes() (need setCounts) {
+func (s ownerSets) quorumSizes() (need ownerSetCounts) {
 	for i := range s {
 		need[i] = int8(s[i].QuorumSize)
 	}
@@ -101,7 +101,7 @@ func (s ownerSets) quorumSizes() (need setCounts) {
 }
 
 // unsatisfied returns the sets in which have is less than need.
-func (s ownerSets) unsatisfied(have, need setCounts) (mask setMask) {
+func (s ownerSets) unsatisfied(have, need ownerSetCounts) (mask ownerSetMask) {
 	for i := range s {
 		if have[i] < need[i] {
 			mask |= 1 << i
@@ -111,10 +111,12 @@ func (s ownerSets) unsatisfied(have, need setCounts) (mask setMask) {
 }
 
 // satisfied reports whether every set has its quorum.
-func (s ownerSets) satisfied(have setCounts) bool { return s.unsatisfied(have, s.quorumSizes()) == 0 }
+func (s ownerSets) satisfied(have ownerSetCounts) bool {
+	return s.unsatisfied(have, s.quorumSizes()) == 0
+}
 
 // numContaining returns how many sets in mask contain the replica.
-func (s ownerSets) numContaining(mask setMask, replica int) int {
+func (s ownerSets) numContaining(mask ownerSetMask, replica int) int {
 	return bits.OnesCount16(uint16(mask & s.containing(replica)))
 }
 
@@ -126,11 +128,11 @@ func (s ownerSets) farthestFromQuorum(count func(set int) Count) (set int, worst
 	for i := 1; i < len(s); i++ {
 		other := count(i)
 		lost, otherLost := worst.Live < worst.Required, other.Live < other.Required
-		if lost != otherLost && otherLost || lost == otherLost && other.missing() > worst.missing() {
+		if lost != otherLost && otherLost || lost == otherLost && other.numMissingReplies() > worst.numMissingReplies() {
 			set, worst = i, other
 		}
 	}
 	return set, worst
 }
 
-func (c Count) missing() int { return c.Required - c.Received }
+func (c Count) numMissingReplies() int { return c.Required - c.Received }

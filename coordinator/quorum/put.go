@@ -110,7 +110,7 @@ func NewPut(plan PutPlan) *Put {
 			p.initialSends = append(p.initialSends, p.send(owner, owner))
 		}
 	}
-	for owner := p.nextUncoveredOwner(); owner >= 0 && len(p.unusedFallbacks) > 0; owner = p.nextUncoveredOwner() {
+	for owner := p.nextOwnerNeedingFallback(); owner >= 0 && len(p.unusedFallbacks) > 0; owner = p.nextOwnerNeedingFallback() {
 		p.initialSends = append(p.initialSends, p.assignFallback(owner)...)
 	}
 	return p
@@ -119,8 +119,8 @@ func NewPut(plan PutPlan) *Put {
 // nextOwnerNeedingFallback returns an owner that is down and has no fallback yet, or -1 if there is
 // none. There may be too few fallbacks for all such owners. It therefore scores each owner by how
 // many of its owner sets still lack a quorum, and returns the first owner with the highest score.
-func (p *Put) nextUncoveredOwner() int {
-	var live setCounts
+func (p *Put) nextOwnerNeedingFallback() int {
+	var live ownerSetCounts
 	for owner := range p.numOwners {
 		if p.ownerHasStatus(owner, writeInFlight) {
 			p.sets.countReplica(&live, owner)

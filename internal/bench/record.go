@@ -37,14 +37,14 @@ type opCounters struct {
 	latency *hdrhistogram.Histogram
 	// succeededBeforeEnd counts the operations that succeeded before the end of the run.
 	succeededBeforeEnd uint64
-	errors             map[string]uint64
+	errorCountsByKind  map[string]uint64
 }
 
 // newRecorder returns a recorder for a run that ends at end.
 func newRecorder(end time.Time) *recorder {
 	r := &recorder{end: end, startLag: newHistogram()}
 	for k := range r.countersByKind {
-		r.countersByKind[k] = opCounters{latency: newHistogram(), errors: make(map[string]uint64)}
+		r.countersByKind[k] = opCounters{latency: newHistogram(), errorCountsByKind: make(map[string]uint64)}
 	}
 	return r
 }
@@ -63,7 +63,7 @@ func (r *recorder) recordSuccess(k Kind, intended, began, ended time.Time) {
 func (r *recorder) recordFailure(k Kind, intended, began time.Time, kind string) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	r.countersByKind[k].errors[kind]++
+	r.countersByKind[k].errorCountsByKind[kind]++
 	recordLatency(r.startLag, began.Sub(intended))
 }
 
@@ -72,16 +72,16 @@ func (r *recorder) recordFailure(k Kind, intended, began time.Time, kind string)
 func (r *recorder) result(elapsed time.Duration, missed uint64, interrupted bool) *Result {
 	out := &Result{Seconds: elapsed.Seconds(), NotStarted: missed, Interrupted: interrupted,
 		Lag: newLatency(r.startLag)}
-	all := opCounters{latency: newHistogram(), errors: make(map[string]uint64)}
+	all := opCounters{latency: newHistogram(), errorCountsByKind: make(map[string]uint64)}
 	for k, t := range r.countersByKind {
-		if t.latency.TotalCount() == 0 && len(t.errors) == 0 {
+		if t.latency.TotalCount() == 0 && len(t.errorCountsByKind) == 0 {
 			continue
 		}
 		out.Kinds = append(out.Kinds, newOpStats(Kind(k).String(), t, elapsed))
 		all.latency.Merge(t.latency)
 		all.succeededBeforeEnd += t.succeededBeforeEnd
-		for kind, n := range t.errors {
-			all.errors[kind] += n
+		for kind, n := range t.errorCountsByKind {
+			all.errorCountsByKind[kind] += n
 		}
 	}
 	out.All = newOpStats("all", all, elapsed)

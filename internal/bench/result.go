@@ -71,10 +71,10 @@ func (r *Result) ErrorFraction() float64 {
 
 func newOpStats(kind string, t opCounters, elapsed time.Duration) OpStats {
 	f := OpStats{
-		Kind: kind, Done: uint64(t.latency.TotalCount()), Errors: t.errors,
-		Latency: newLatency(t.latency), Histogram: histogramBars(t.latency),
+		Kind: kind, Done: uint64(t.latency.TotalCount()), Errors: t.errorCountsByKind,
+		Latency: newLatency(t.latency), Histogram: toHistogramBuckets(t.latency),
 	}
-	for _, n := range t.errors {
+	for _, n := range t.errorCountsByKind {
 		f.Failed += n
 	}
 	if elapsed > 0 {
@@ -99,8 +99,8 @@ func newLatency(h *hdrhistogram.Histogram) Latency {
 func nanosToMillis(ns float64) float64 { return math.Round(ns/1e3) / 1e3 }
 
 // toHistogramBuckets regroups a histogram into buckets with edges at 1, 2, 5, 10, ... microseconds.
-func histogramBars(h *hdrhistogram.Histogram) (out []HistogramBucket) {
-	edges := barEdges()
+func toHistogramBuckets(h *hdrhistogram.Histogram) (out []HistogramBucket) {
+	edges := histogramBucketEdges()
 	at := 0
 	for _, b := range h.Distribution() {
 		if b.Count == 0 {
@@ -124,7 +124,7 @@ func histogramBars(h *hdrhistogram.Histogram) (out []HistogramBucket) {
 
 // histogramBucketEdges returns the bucket edges in milliseconds: 0, then a 1-2-5 series from one
 // microsecond to beyond maxLatency.
-func barEdges() []float64 {
+func histogramBucketEdges() []float64 {
 	out := []float64{0}
 	for power := -3; power <= 6; power++ {
 		for _, step := range []float64{1, 2, 5} {

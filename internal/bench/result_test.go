@@ -16,10 +16,10 @@ func TestBars(t *testing.T) {
 	want := []HistogramBucket{
 		{0.2, 0.5, 2}, {0.5, 1, 0}, {1, 2, 1}, {2, 5, 0}, {5, 10, 0}, {10, 20, 1},
 	}
-	if got := histogramBars(h); !reflect.DeepEqual(got, want) {
+	if got := toHistogramBuckets(h); !reflect.DeepEqual(got, want) {
 		t.Errorf("%v, want %v", got, want)
 	}
-	if got := histogramBars(newHistogram()); got != nil {
+	if got := toHistogramBuckets(newHistogram()); got != nil {
 		t.Errorf("%v of nothing", got)
 	}
 }
@@ -33,7 +33,7 @@ func TestHistogramBounds(t *testing.T) {
 	if h.TotalCount() != 3 || h.Max() < int64(maxLatency) || h.Max() > int64(maxLatency)*1001/1000 {
 		t.Errorf("%d recorded, at most %v", h.TotalCount(), time.Duration(h.Max()))
 	}
-	if got := histogramBars(h); got[0].Count != 2 || got[len(got)-1].Count != 1 {
+	if got := toHistogramBuckets(h); got[0].Count != 2 || got[len(got)-1].Count != 1 {
 		t.Errorf("%v", got)
 	}
 }

@@ -58,7 +58,7 @@ func (o *Options) EnsureDefaults() {
 
 // Runner generates load. It is not safe for concurrent use.
 type Runner struct {
-	o          Options
+	opts       Options
 	generators []*opGenerator
 	arrivalRNG *rand.Rand // nil if arrivals are evenly spaced
 }
@@ -69,14 +69,14 @@ func NewRunner(o Options) (*Runner, error) {
 	if err := o.Validate(); err != nil {
 		return nil, err
 	}
-	r := &Runner{o: o}
+	r := &Runner{opts: o}
 	if !o.EvenArrivals {
-		r.arrivalRNG = rand.New(rand.NewPCG(o.Seed, arrivalStream))
+		r.arrivalRNG = rand.New(rand.NewPCG(o.Seed, arrivalRNGStream))
 	}
 	for i := range o.Workers {
 		r.generators = append(r.generators, &opGenerator{
 			rng: rand.New(rand.NewPCG(o.Seed, uint64(i))), mix: o.Workload.Mix,
-			choose: o.Distribution.newChooser(o.Items), items: o.Items, values: o.Values,
+			chooseItem: o.Distribution.newChooser(o.Items), items: o.Items, values: o.Values,
 		})
 	}
 	return r, nil
@@ -87,7 +87,7 @@ func NewRunner(o Options) (*Runner, error) {
 // Run continues the same random sequences.
 func (r *Runner) Run(ctx context.Context, duration time.Duration) *Result {
 	start := time.Now()
-	s := newSchedule(start, duration, r.o.Rate, r.arrivalRNG)
+	s := newSchedule(start, duration, r.opts.Rate, r.arrivalRNG)
 	rec := newRecorder(s.end)
 	var wg sync.WaitGroup
 	for i, gen := range r.generators {
@@ -110,16 +110,16 @@ func (r *Runner) runWorker(ctx context.Context, worker int, gen *opGenerator, s 
 		}
 		op := gen.next()
 		began := time.Now()
-		err := r.o.Do(ctx, worker, op)
+		err := r.opts.Do(ctx, worker, op)
 		ended := time.Now()
 		if op.Kind == Insert {
-			r.o.Items.ackInsert(op.item)
+			r.opts.Items.ackInsert(op.item)
 		}
 		switch {
 		case err == nil:
 			rec.recordSuccess(op.Kind, intended, began, ended)
 		case ctx.Err() == nil:
-			rec.recordFailure(op.Kind, intended, began, r.o.ErrorKind(err))
+			rec.recordFailure(op.Kind, intended, began, r.opts.ErrorKind(err))
 		}
 	}
 }

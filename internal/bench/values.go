@@ -19,7 +19,7 @@ type ValueGenerator struct {
 
 // NewValueGenerator returns a generator of values of size bytes. size must not be negative.
 func NewValueGenerator(size int, seed uint64) *ValueGenerator {
-	rng := rand.NewPCG(seed, valueStream)
+	rng := rand.NewPCG(seed, valueRNGStream)
 	block := make([]byte, 0, size+numValueOffsets+8)
 	for len(block) < size+numValueOffsets {
 		block = binary.LittleEndian.AppendUint64(block, rng.Uint64())
@@ -27,7 +27,7 @@ func NewValueGenerator(size int, seed uint64) *ValueGenerator {
 	return &ValueGenerator{block: block[:size+numValueOffsets], size: size}
 }
 
-func (v *ValueGenerator) random(rng *rand.Rand) []byte {
+func (v *ValueGenerator) randomValue(rng *rand.Rand) []byte {
 	at := rng.IntN(numValueOffsets)
 	return v.block[at : at+v.size : at+v.size]
 }
@@ -42,6 +42,6 @@ func (v *ValueGenerator) InitialValue(item uint64) []byte {
 // its index as its stream number. The generators of values and of arrival times use these numbers,
 // which no worker index can reach.
 const (
-	valueStream   = 1 << 63
-	arrivalStream = 1<<63 + 1
+	valueRNGStream   = 1 << 63
+	arrivalRNGStream = 1<<63 + 1
 )

@@ -109,11 +109,11 @@ type Op struct {
 
 // opGenerator generates the operations of one worker. It is not safe for concurrent use.
 type opGenerator struct {
-	rng    *rand.Rand
-	mix    [numKinds]int // percentage of operations of each kind
-	choose itemChooser
-	items  *KeySpace
-	values *ValueGenerator
+	rng        *rand.Rand
+	mix        [numKinds]int // percentage of operations of each kind
+	chooseItem itemChooser
+	items      *KeySpace
+	values     *ValueGenerator
 }
 
 // next generates an operation.
@@ -124,13 +124,13 @@ func (s *opGenerator) next() Op {
 		op.item = s.items.allocateInsert()
 		op.Key = s.items.Key(op.item)
 	default:
-		op.Key = s.items.Key(s.choose(s.rng))
+		op.Key = s.items.Key(s.chooseItem(s.rng))
 	}
 	switch op.Kind {
 	case Scan:
 		op.Limit = 1 + s.rng.IntN(maxScanItems)
 	case Update, Insert, ReadModifyWrite:
-		op.Value = s.values.random(s.rng)
+		op.Value = s.values.randomValue(s.rng)
 	}
 	return op
 }

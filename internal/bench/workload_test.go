@@ -10,7 +10,7 @@ import (
 func newSource(t *testing.T, w Workload, seed uint64) *opGenerator {
 	items := newItems(t, 1000, w.UsesSortKeys)
 	return &opGenerator{
-		rng: rand.New(rand.NewPCG(seed, 0)), mix: w.Mix, choose: w.Distribution.newChooser(items),
+		rng: rand.New(rand.NewPCG(seed, 0)), mix: w.Mix, chooseItem: w.Distribution.newChooser(items),
 		items: items, values: NewValueGenerator(100, seed),
 	}
 }

@@ -124,7 +124,7 @@ func TestTxnBucketReplicas(t *testing.T) {
 // stallAfterLocks signals that a coordinator holds its locks, and then stalls it.
 type stallAfterLocks chan struct{}
 
-func (locked stallAfterLocks) AfterStep(s transaction.Step) {
+func (locked stallAfterLocks) AfterStep(s transaction.ProtocolStep) {
 	if s == transaction.StepLocked {
 		close(locked)
 		time.Sleep(time.Second)

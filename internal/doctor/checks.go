@@ -214,7 +214,7 @@ func checkReplicas(s *clusterState) (findings []Finding) {
 			Help: "add nodes in another zone",
 		})
 	}
-	return append(findings, recordReplicaFindings(s.buckets)...)
+	return append(findings, txnRecordReplicationFindings(s.buckets)...)
 }
 
 func checkRing(s *clusterState) (findings []Finding) {

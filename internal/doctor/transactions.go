@@ -36,7 +36,7 @@ func stuckTransactionFindings(s *client.Status) (findings []Finding) {
 // txnRecordReplicationFindings warns if the internal bucket that stores transaction records has
 // fewer replicas than some linearizable bucket. A failure could then make a record unavailable and
 // leave its transaction's items locked, although the items still have a quorum.
-func recordReplicaFindings(buckets []client.Bucket) []Finding {
+func txnRecordReplicationFindings(buckets []client.Bucket) []Finding {
 	at := slices.IndexFunc(buckets, func(b client.Bucket) bool { return b.Internal })
 	if at < 0 {
 		return nil

@@ -28,8 +28,8 @@ func (f fieldSet) first() int { return bits.TrailingZeros8(uint8(f)) }
 // occurrence wins, as in encoding/json.
 type scanner struct {
 	// paths holds the JSON Pointer of each indexed field, split into segments.
-	paths [][]string
-	found [MaxFields][]byte // the JSON text of each indexed field; nil if it was not found
+	paths      [][]string
+	fieldTexts [MaxFields][]byte // the JSON text of each indexed field; nil if it was not found
 }
 
 // scan reports whether b is valid JSON, after an optional byte order mark.
@@ -60,7 +60,7 @@ func (s *scanner) value(b []byte, i, depth int, wanted fieldSet) (end int) {
 	}
 	for ; wanted != 0 && end != invalidOffset; wanted &= wanted - 1 {
 		if f := wanted.first(); len(s.paths[f]) == depth {
-			s.found[f] = b[i:end]
+			s.fieldTexts[f] = b[i:end]
 		}
 	}
 	return end
@@ -121,7 +121,7 @@ func (s *scanner) key(b []byte, i, depth int, wanted fieldSet) (end int, inner f
 func (s *scanner) descend(wanted fieldSet, depth int, name []byte) (inner fieldSet) {
 	for ; wanted != 0; wanted &= wanted - 1 {
 		if f := wanted.first(); depth < len(s.paths[f]) && s.paths[f][depth] == string(name) {
-			inner, s.found[f] = inner|1<<f, nil
+			inner, s.fieldTexts[f] = inner|1<<f, nil
 		}
 	}
 	return inner

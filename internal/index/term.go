@@ -31,7 +31,7 @@ func (d *Definition) AppendTerm(dst, value []byte) (_ []byte, ok bool) {
 	}
 	out := dst
 	for i, f := range d.fields {
-		text := s.found[i]
+		text := s.fieldTexts[i]
 		switch {
 		case len(text) == 0 || len(text) > maxRawFieldBytes:
 			return dst, false
@@ -85,9 +85,9 @@ func appendField(dst []byte, t Type, text []byte) (_ []byte, ok bool) {
 
 // The first byte of an encoded number.
 const (
-	negative = 1
-	zero     = 2
-	positive = 3
+	signNegative = 1
+	signZero     = 2
+	signPositive = 3
 )
 
 // appendNumber encodes a JSON number so that byte order equals numeric order. The encoding has four
@@ -109,16 +109,16 @@ func appendNumber(dst, text []byte) (_ []byte, ok bool) {
 	var buf [64]byte
 	digits := bytes.TrimLeft(append(append(buf[:0], whole...), fraction...), "0")
 	if len(digits) == 0 {
-		return append(dst, zero), true
+		return append(dst, signZero), true
 	}
 	if exponent += int64(len(digits) - len(fraction) - 1); exponent < math.MinInt16 || exponent > math.MaxInt16 {
 		return nil, false
 	}
 	start := len(dst)
-	dst = binary.BigEndian.AppendUint16(append(dst, positive), uint16(exponent-math.MinInt16))
+	dst = binary.BigEndian.AppendUint16(append(dst, signPositive), uint16(exponent-math.MinInt16))
 	dst = append(append(dst, bytes.TrimRight(digits, "0")...), 1)
 	if isNegative {
-		dst[start] = negative
+		dst[start] = signNegative
 		for i := start + 1; i < len(dst); i++ {
 			dst[i] = ^dst[i]
 		}

@@ -33,7 +33,7 @@ var ErrNotInPod = errors.New("this command must run in a Kubernetes pod: KUBERNE
 // Client calls the Kubernetes API within the namespace of the pod that it runs in.
 type Client struct {
 	http      *http.Client
-	server    string
+	serverURL string
 	namespace string
 	tokenFile string
 }
@@ -59,7 +59,7 @@ func NewClient(host, port, dir string) (*Client, error) {
 		http: &http.Client{
 			Transport: &http.Transport{TLSClientConfig: &tls.Config{RootCAs: roots}}, Timeout: requestTimeout,
 		},
-		server:    "https://" + net.JoinHostPort(host, port),
+		serverURL: "https://" + net.JoinHostPort(host, port),
 		namespace: strings.TrimSpace(string(namespace)),
 		tokenFile: filepath.Join(dir, "token"),
 	}, nil
@@ -99,7 +99,7 @@ func (c *Client) call(ctx context.Context, method, api, resource string, in, out
 	if err != nil {
 		return err
 	}
-	req, err := http.NewRequestWithContext(ctx, method, c.server+api+"/namespaces/"+c.namespace+"/"+resource, &body)
+	req, err := http.NewRequestWithContext(ctx, method, c.serverURL+api+"/namespaces/"+c.namespace+"/"+resource, &body)
 	if err != nil {
 		return err
 	}

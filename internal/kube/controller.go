@@ -39,7 +39,7 @@ type Controller struct {
 	// prober sends readiness probes directly to the nodes.
 	prober *http.Client
 	// waitReason describes what the rollout is waiting for. It is "" if the rollout is complete.
-	pending atomic.Pointer[string]
+	waitReason atomic.Pointer[string]
 }
 
 // NewController returns a Controller that does nothing until Run is called.
@@ -47,7 +47,7 @@ func NewController(api *Client, o ControllerOptions) *Controller {
 	// Like the kubelet's probes, the prober sends no credentials and does not verify certificates.
 	transport := &http.Transport{TLSClientConfig: &tls.Config{InsecureSkipVerify: true}, DisableKeepAlives: true}
 	c := &Controller{api: api, opts: o, prober: &http.Client{Transport: transport, Timeout: probeTimeout}}
-	c.pending.Store(new("starting"))
+	c.waitReason.Store(new("starting"))
 	return c
 }
 
@@ -55,7 +55,7 @@ func NewController(api *Client, o ControllerOptions) *Controller {
 // to date and ready, unless the Controller fails to maintain the certificates. Helm does not wait
 // for a StatefulSet with the OnDelete strategy, so helm --wait depends on this probe.
 func (c *Controller) ServeHTTP(w http.ResponseWriter, _ *http.Request) {
-	if pending := *c.pending.Load(); pending != "" {
+	if pending := *c.waitReason.Load(); pending != "" {
 		http.Error(w, pending, http.StatusServiceUnavailable)
 	}
 }
@@ -80,7 +80,7 @@ func (c *Controller) Run(ctx context.Context) {
 			pending = "waiting for certificates: " + lastCertErr
 		}
 		switch {
-		case *c.pending.Swap(&pending) == pending || ctx.Err() != nil:
+		case *c.waitReason.Swap(&pending) == pending || ctx.Err() != nil:
 		case err != nil:
 			c.opts.Log.Warn("rollout failed; retrying", "error", err)
 		case pending == "":
@@ -105,7 +105,7 @@ func (c *Controller) reconcilePods(ctx context.Context) (pending string, err err
 		if s.Status.ObservedGeneration < s.Metadata.Generation {
 			return "waiting for Kubernetes to process StatefulSet " + s.Metadata.Name, nil
 		}
-		if s.Spec.UpdateStrategy.Type != onDelete {
+		if s.Spec.UpdateStrategy.Type != onDeleteStrategy {
 			return "waiting for StatefulSet " + s.Metadata.Name + " to use the OnDelete update strategy", nil
 		}
 	}
@@ -113,13 +113,13 @@ func (c *Controller) reconcilePods(ctx context.Context) (pending string, err err
 	if err != nil {
 		return "", err
 	}
-	step := nextRolloutStep(c.inspect(ctx, sets, pods))
+	step := nextRolloutStep(c.inspectPods(ctx, sets, pods))
 	if len(step.waitFor) > 0 {
 		return describeWait(step.waitFor), nil
 	}
 	for _, p := range step.replace {
 		pending = "replacing pod " + p.name
-		err = errors.Join(err, c.replace(ctx, p))
+		err = errors.Join(err, c.replacePod(ctx, p))
 	}
 	return pending, err
 }
@@ -133,7 +133,7 @@ func describeWait(pods []rolloutPod) string {
 			p.name += " (" + p.probeErr.Error() + ")"
 		}
 		names = append(names, "pod "+p.name)
-		if p.outdated && p.health == unready {
+		if p.outdated && p.health == podUnready {
 			advice = "; if this persists, see Stalled rollouts in docs/operate/kubernetes.md"
 		}
 	}
@@ -142,16 +142,16 @@ func describeWait(pods []rolloutPod) string {
 
 // inspectPods returns the state of every pod that the StatefulSets should have, including pods that
 // do not exist yet. The pods of each StatefulSet are in descending order of ordinal.
-func (c *Controller) inspect(ctx context.Context, sets []statefulSet, pods []pod) (out []rolloutPod) {
+func (c *Controller) inspectPods(ctx context.Context, sets []statefulSet, pods []pod) (out []rolloutPod) {
 	byName := make(map[string]*pod, len(pods))
 	for i := range pods {
 		byName[pods[i].Metadata.Name] = &pods[i]
 	}
 	for _, s := range sets {
 		for ordinal := s.Spec.Replicas - 1; ordinal >= 0; ordinal-- {
-			found := rolloutPod{name: s.podName(ordinal), health: absent}
+			found := rolloutPod{name: s.podName(ordinal), health: podAbsent}
 			if p := byName[found.name]; p != nil {
-				found.uid, found.health = p.Metadata.UID, health(p)
+				found.uid, found.health = p.Metadata.UID, healthFromPodStatus(p)
 				found.outdated = p.Metadata.Labels[revisionLabel] != s.Status.UpdateRevision
 			}
 			out = append(out, found)
@@ -166,16 +166,16 @@ func (c *Controller) inspect(ctx context.Context, sets []statefulSet, pods []pod
 }
 
 // healthFromPodStatus classifies a pod from its status alone.
-func health(p *pod) podHealth {
+func healthFromPodStatus(p *pod) podHealth {
 	switch {
 	case p.Metadata.DeletionTimestamp != "":
-		return absent
+		return podAbsent
 	case !p.isStarted():
-		return down
+		return podDown
 	case p.isReady():
-		return ready
+		return podReady
 	}
-	return unready
+	return podUnready
 }
 
 // refineHealth probes the node in pod p to correct h, the health derived from the pod's Kubernetes
@@ -187,13 +187,13 @@ func health(p *pod) podHealth {
 // The error is the reason for a change from podReady to podUnready.
 func (c *Controller) refineHealth(ctx context.Context, p *pod, h podHealth) (podHealth, error) {
 	switch h {
-	case unready:
+	case podUnready:
 		if errors.Is(c.probe(ctx, p, "/readyz"), errUnavailable) {
-			return down, nil
+			return podDown, nil
 		}
-	case ready:
+	case podReady:
 		if err := c.probe(ctx, p, "/readyz?connected"); err != nil {
-			return unready, err
+			return podUnready, err
 		}
 	}
 	return h, nil
@@ -227,9 +227,9 @@ func (c *Controller) probe(ctx context.Context, p *pod, path string) error {
 // that the PodDisruptionBudget keeps the rollout and a node drain from stopping pods at the same
 // time. Other pods are deleted directly, because the budget would block their eviction while too
 // few pods are ready.
-func (c *Controller) replace(ctx context.Context, p rolloutPod) (err error) {
+func (c *Controller) replacePod(ctx context.Context, p rolloutPod) (err error) {
 	options := map[string]any{"preconditions": map[string]string{"uid": p.uid}}
-	if p.health == ready || p.probeErr != nil {
+	if p.health == podReady || p.probeErr != nil {
 		err = c.api.call(ctx, http.MethodPost, coreAPI, "pods/"+p.name+"/eviction", map[string]any{
 			"apiVersion": "policy/v1", "kind": "Eviction", "metadata": objectMeta{Name: p.name},
 			"deleteOptions": options,

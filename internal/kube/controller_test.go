@@ -68,7 +68,7 @@ func (f *fakeRelease) RoundTrip(r *http.Request) (*http.Response, error) {
 }
 
 func (f *fakeRelease) controller(certificates *CertificateOptions) *Controller {
-	api := &Client{http: &http.Client{Transport: f}, server: "https://api", namespace: "test", tokenFile: os.DevNull}
+	api := &Client{http: &http.Client{Transport: f}, serverURL: "https://api", namespace: "test", tokenFile: os.DevNull}
 	c := NewController(api,
 		ControllerOptions{Release: "s", Certificates: certificates, Log: slog.New(slog.DiscardHandler)})
 	c.prober = api.http

@@ -17,7 +17,7 @@ const (
 	nodeContainer = "starling"
 	// onDeleteStrategy is the update strategy under which Kubernetes updates a pod only once it is
 	// deleted.
-	onDelete = "OnDelete"
+	onDeleteStrategy = "OnDelete"
 )
 
 type objectMeta struct {

@@ -23,13 +23,13 @@ func Prepare(ctx context.Context, api *Client, release string, names []string, r
 	if err != nil {
 		return nil, err
 	}
-	return shrinkTarget(sets, names, replicas), nil
+	return sizesAfterScaleDown(sets, names, replicas), nil
 }
 
 // sizesAfterScaleDown returns the future number of pods in each StatefulSet, or nil if no
 // StatefulSet shrinks. Those listed in names will have replicas pods. The others will be deleted,
 // so their size is 0.
-func shrinkTarget(sets []statefulSet, names []string, replicas int) map[string]int {
+func sizesAfterScaleDown(sets []statefulSet, names []string, replicas int) map[string]int {
 	target, shrinks := map[string]int{}, false
 	for _, name := range names {
 		target[name] = replicas

@@ -5,15 +5,15 @@ type podHealth int
 
 const (
 	// podAbsent means that the pod has not been created yet or is terminating.
-	absent podHealth = iota
+	podAbsent podHealth = iota
 	// podDown means that the node is known not to serve requests, so deleting the pod costs
 	// nothing.
-	down
+	podDown
 	// podUnready means that the node is not fully available but may still count toward quorums, for
 	// example while it receives the writes that it missed or is cut off from most members.
-	unready
+	podUnready
 	// podReady means that the pod passes its readiness probe.
-	ready
+	podReady
 )
 
 // rolloutPod is a pod that a StatefulSet should have.
@@ -44,17 +44,17 @@ type rolloutStep struct {
 func nextRolloutStep(pods []rolloutPod) (step rolloutStep) {
 	var notReady []rolloutPod
 	for _, p := range pods {
-		if p.outdated && p.health == down {
+		if p.outdated && p.health == podDown {
 			step.replace = append(step.replace, p)
 		}
-		if p.health != ready {
+		if p.health != podReady {
 			notReady = append(notReady, p)
 		}
 	}
 	switch {
 	case len(step.replace) > 0:
 		return step
-	case len(notReady) == 1 && notReady[0].outdated && notReady[0].health == unready:
+	case len(notReady) == 1 && notReady[0].outdated && notReady[0].health == podUnready:
 		return rolloutStep{replace: notReady}
 	case len(notReady) > 0:
 		return rolloutStep{waitFor: notReady}

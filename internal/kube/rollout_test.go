@@ -23,12 +23,12 @@ func TestRolloutStopsAServingNodeOnlyIfAllOthersAreReady(t *testing.T) {
 	forEachState(4, func(pods []rolloutPod) {
 		step := nextRolloutStep(pods)
 		for _, p := range step.replace {
-			otherNotReady := slices.ContainsFunc(pods, func(o rolloutPod) bool { return o != p && o.health != ready })
-			if !p.outdated || p.health == absent || p.health != down && (otherNotReady || len(step.replace) > 1) {
+			otherNotReady := slices.ContainsFunc(pods, func(o rolloutPod) bool { return o != p && o.health != podReady })
+			if !p.outdated || p.health == podAbsent || p.health != podDown && (otherNotReady || len(step.replace) > 1) {
 				t.Fatalf("%v: replaces %v", pods, step.replace)
 			}
 		}
-		incomplete := slices.ContainsFunc(pods, func(p rolloutPod) bool { return p.outdated || p.health != ready })
+		incomplete := slices.ContainsFunc(pods, func(p rolloutPod) bool { return p.outdated || p.health != podReady })
 		if incomplete != (len(step.replace) > 0 || len(step.waitFor) > 0) {
 			t.Fatalf("%v: the step is %v", pods, step)
 		}
@@ -44,10 +44,10 @@ func TestRolloutRepairsBrokenRelease(t *testing.T) {
 			step := nextRolloutStep(pods)
 			for i, p := range pods {
 				switch {
-				case slices.Contains(step.replace, p), p.health == absent:
-					pods[i].outdated, pods[i].health = false, unready
-				case p.health == unready || !p.outdated:
-					pods[i].health = ready
+				case slices.Contains(step.replace, p), p.health == podAbsent:
+					pods[i].outdated, pods[i].health = false, podUnready
+				case p.health == podUnready || !p.outdated:
+					pods[i].health = podReady
 				}
 			}
 		}
@@ -72,7 +72,7 @@ func TestShrinkTarget(t *testing.T) {
 		{[]string{"s-a", "s-b"}, 1, map[string]int{"s-a": 1, "s-b": 1}},
 		{[]string{"s-a"}, 4, map[string]int{"s-a": 4, "s-b": 0}},
 	} {
-		if got := shrinkTarget(live, c.names, c.replicas); !maps.Equal(got, c.want) {
+		if got := sizesAfterScaleDown(live, c.names, c.replicas); !maps.Equal(got, c.want) {
 			t.Errorf("%v with %d replicas: got %v, want %v", c.names, c.replicas, got, c.want)
 		}
 	}

@@ -19,7 +19,7 @@ const (
 
 // latencyTracker tracks a node's recent round-trip times. Reads are lock-free.
 type latencyTracker struct {
-	ewma, percentile atomic.Int64 // moving average and p95 in nanoseconds, or 0 if unknown
+	ewma, p95Nanos atomic.Int64 // moving average and p95 in nanoseconds, or 0 if unknown
 
 	mu         sync.Mutex
 	recent     [latencyWindowSize]time.Duration // ring buffer of the latest samples
@@ -27,7 +27,7 @@ type latencyTracker struct {
 }
 
 func (l *latencyTracker) smoothed() time.Duration { return time.Duration(l.ewma.Load()) }
-func (l *latencyTracker) p95() time.Duration      { return time.Duration(l.percentile.Load()) }
+func (l *latencyTracker) p95() time.Duration      { return time.Duration(l.p95Nanos.Load()) }
 
 // add records a round-trip time. Non-positive values, as after a clock step, count as 1 ns.
 func (l *latencyTracker) add(d time.Duration) {
@@ -43,6 +43,6 @@ func (l *latencyTracker) add(d time.Duration) {
 	if l.numSamples++; l.numSamples%percentileInterval == 0 {
 		sorted := slices.Clone(l.recent[:min(l.numSamples, latencyWindowSize)])
 		slices.Sort(sorted)
-		l.percentile.Store(int64(sorted[(len(sorted)*95+99)/100-1]))
+		l.p95Nanos.Store(int64(sorted[(len(sorted)*95+99)/100-1]))
 	}
 }

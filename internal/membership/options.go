@@ -51,10 +51,10 @@ type Roster interface {
 }
 
 // acceptAllRoster knows no peers and accepts all nodes.
-type openRoster struct{}
+type acceptAllRoster struct{}
 
-func (openRoster) StoredGossipAddrs() []string       { return nil }
-func (openRoster) ValidatePeer(*pb.GossipMeta) error { return nil }
+func (acceptAllRoster) StoredGossipAddrs() []string       { return nil }
+func (acceptAllRoster) ValidatePeer(*pb.GossipMeta) error { return nil }
 
 // Options configure a Membership.
 type Options struct {
@@ -109,7 +109,7 @@ func (o Options) EnsureDefaults() Options {
 		o.Now = time.Now
 	}
 	if o.Roster == nil {
-		o.Roster = openRoster{}
+		o.Roster = acceptAllRoster{}
 	}
 	return o
 }

@@ -114,7 +114,7 @@ func (b *bootstrapper) propose(ctx context.Context, members []Candidate) error {
 	if err := b.meta.saveMessage(bootstrapProposalRecord, p); err != nil {
 		return err
 	}
-	b.proposal, b.doc, b.grantedNodes = p, doc, make(map[ring.NodeID]bool)
+	b.proposal, b.proposedDoc, b.grantedNodes = p, doc, make(map[ring.NodeID]bool)
 	return b.collectVotes(ctx)
 }
 

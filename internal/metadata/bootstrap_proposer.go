@@ -31,7 +31,7 @@ type bootstrapper struct {
 	isFirstSeed bool // DNS has shown that this node is the first --join address
 
 	proposal     *pb.Vote  // nil if no proposal has been made
-	doc          *Document // the initial cluster metadata in proposal, decoded
+	proposedDoc  *Document // the initial cluster metadata in proposal, decoded
 	abandonedIDs [][]byte  // IDs of the proposals that this node has abandoned
 
 	proposalCommitted bool                 // this process committed the proposal
@@ -54,7 +54,7 @@ func (b *bootstrapper) load(s Store) error {
 	if b.proposal, err = loadMessage[pb.Vote](s, bootstrapProposalRecord); err != nil || b.proposal == nil {
 		return err
 	}
-	b.doc, err = DecodeDocument(b.proposal.GetDocument())
+	b.proposedDoc, err = DecodeDocument(b.proposal.GetDocument())
 	return err
 }
 
@@ -70,9 +70,9 @@ func (b *bootstrapper) proposedMembers() []NodeAttributes {
 	if !b.hasActiveProposal() {
 		return nil
 	}
-	out := make([]NodeAttributes, 0, len(b.doc.epoch.Base.Members()))
-	for _, m := range b.doc.epoch.Base.Members() {
-		out = append(out, NodeAttributesFromProto(b.doc.wire.GetNodes()[hex.EncodeToString(m.ID[:])]))
+	out := make([]NodeAttributes, 0, len(b.proposedDoc.epoch.Base.Members()))
+	for _, m := range b.proposedDoc.epoch.Base.Members() {
+		out = append(out, NodeAttributesFromProto(b.proposedDoc.wire.GetNodes()[hex.EncodeToString(m.ID[:])]))
 	}
 	return out
 }

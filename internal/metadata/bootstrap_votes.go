@@ -15,7 +15,7 @@ import (
 // have, it commits the proposal, which bootstraps the cluster.
 func (b *bootstrapper) collectVotes(ctx context.Context) error {
 	var to []ring.NodeID
-	members := b.doc.epoch.Base.Members()
+	members := b.proposedDoc.epoch.Base.Members()
 	for _, n := range members {
 		if !b.grantedNodes[n.ID] {
 			to = append(to, n.ID)
@@ -28,13 +28,13 @@ func (b *bootstrapper) collectVotes(ctx context.Context) error {
 	if len(b.grantedNodes) < len(members) {
 		return nil
 	}
-	_, err := b.meta.mergeDocument(ctx, b.doc)
+	_, err := b.meta.mergeDocument(ctx, b.proposedDoc)
 	switch {
 	case err == nil:
 		b.proposalCommitted = true
 		b.meta.log.Info("bootstrapped the cluster",
 			"cluster", b.meta.opts.Cluster,
-			"cluster_id", hex.EncodeToString(b.doc.wire.GetClusterId()), "members", len(members))
+			"cluster_id", hex.EncodeToString(b.proposedDoc.wire.GetClusterId()), "members", len(members))
 	case errors.Is(err, ErrConflict):
 		b.meta.log.Warn("this node was added to another cluster during bootstrap", "error", err)
 		return nil
@@ -83,7 +83,7 @@ func (b *bootstrapper) sendDecision(ctx context.Context) (done bool) {
 		return true
 	}
 	var to []ring.NodeID
-	for _, n := range b.doc.epoch.Base.Members() {
+	for _, n := range b.proposedDoc.epoch.Base.Members() {
 		if n.ID != b.meta.opts.ID && !b.notifiedNodes[n.ID] {
 			to = append(to, n.ID)
 		}

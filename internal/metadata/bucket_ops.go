@@ -53,7 +53,7 @@ func (c *Catalog) create(ctx context.Context, in *pb.Bucket, restore *pb.Restore
 		return nil, false, err
 	}
 	defer release()
-	want, err := c.admitBucket(ctx, in, restore != nil)
+	want, err := c.prepareNewBucket(ctx, in, restore != nil)
 	if err != nil {
 		return nil, false, err
 	}
@@ -116,7 +116,7 @@ func (c *Catalog) create(ctx context.Context, in *pb.Bucket, restore *pb.Restore
 
 // prepareNewBucket validates and normalizes a create request, and raises the cluster's required
 // feature level if the settings need it. A restored bucket keeps its archived indexes unchanged.
-func (c *Catalog) admitBucket(ctx context.Context, in *pb.Bucket, restored bool) (*pb.Bucket, error) {
+func (c *Catalog) prepareNewBucket(ctx context.Context, in *pb.Bucket, restored bool) (*pb.Bucket, error) {
 	want, err := normalizeBucket(in, len(c.meta.Snapshot().Epoch.Base.Members()))
 	if err != nil {
 		return nil, err
@@ -127,10 +127,10 @@ func (c *Catalog) admitBucket(ctx context.Context, in *pb.Bucket, restored bool)
 		err = addInitialIndexes(want, in.GetIndexes())
 	}
 	if err == nil {
-		err = c.admitIndexes(ctx, want)
+		err = c.checkAndEnableIndexes(ctx, want)
 	}
 	if err == nil {
-		err = c.admitSchema(ctx, want.GetName(), c.entry(want.GetName()).GetBucket().GetSchema(), want.GetSchema())
+		err = c.checkAndEnableSchema(ctx, want.GetName(), c.entry(want.GetName()).GetBucket().GetSchema(), want.GetSchema())
 	}
 	if err == nil && want.GetConflict() == pb.ConflictPolicy_CONFLICT_POLICY_LINEAR {
 		err = c.meta.enableFeature(ctx, FeatureLinearizable)

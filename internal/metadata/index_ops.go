@@ -34,7 +34,7 @@ func (c *Catalog) CreateIndex(
 		if created, err = addIndex(e, want); err != nil || !created {
 			return err
 		}
-		return c.admitIndexes(ctx, e.GetBucket())
+		return c.checkAndEnableIndexes(ctx, e.GetBucket())
 	})
 	if err == nil {
 		// A concurrent request may have created the same index name with different fields. Both
@@ -184,7 +184,7 @@ func indexSignature(ix *pb.Index) string {
 
 // checkAndEnableIndexes checks that the indexes of b are valid and fit in the cluster metadata. If
 // b has any indexes, it also enables FeatureIndexes.
-func (c *Catalog) admitIndexes(ctx context.Context, b *pb.Bucket) error {
+func (c *Catalog) checkAndEnableIndexes(ctx context.Context, b *pb.Bucket) error {
 	if indexes, err := compileIndexes(b); err != nil || len(indexes) == 0 {
 		return err
 	}

@@ -248,7 +248,7 @@ func (d *Document) withoutDroppedBuckets(entries map[string]*pb.BucketEntry, upT
 // later Bucket.Generation. It is also the case if the reservation is so old that its bucket would
 // count as dropped and purged (see predatesPurgeThreshold).
 func (d *Document) resolvesReservation(name string, reservation *pb.BucketEntry) bool {
-	return d.wire.GetBuckets()[name].GetGeneration() >= reservation.GetGeneration() || isPurged(d.wire, reservation)
+	return d.wire.GetBuckets()[name].GetGeneration() >= reservation.GetGeneration() || predatesPurgeThreshold(d.wire, reservation)
 }
 
 // supersedesReservation reports whether a pending bucket creation, which reservation describes, is
@@ -268,7 +268,7 @@ func (d *Document) supersedesReservation(name string, reservation *pb.BucketEntr
 // predatesPurgeThreshold reports whether bucket entry e was created at or before d's purge
 // threshold (ForgottenHlc). d has seen every bucket created up to that time. If d does not list
 // such a bucket, the bucket was therefore either dropped and purged, or never committed.
-func isPurged(d *pb.ClusterDocument, e *pb.BucketEntry) bool {
+func predatesPurgeThreshold(d *pb.ClusterDocument, e *pb.BucketEntry) bool {
 	return e.GetBucket().GetCreatedHlc() <= d.GetForgottenHlc()
 }
 
@@ -280,7 +280,7 @@ func mergeBuckets(out, a, b *pb.ClusterDocument) {
 	out.ForgottenGeneration = max(a.GetForgottenGeneration(), b.GetForgottenGeneration())
 	purgedBy := func(side *pb.ClusterDocument, name string, e *pb.BucketEntry) bool {
 		_, ok := side.GetBuckets()[name]
-		return !ok && isPurged(side, e)
+		return !ok && predatesPurgeThreshold(side, e)
 	}
 	out.Buckets = filterOut(mergeEntries(a.GetBuckets(), b.GetBuckets()),
 		func(name string, e *pb.BucketEntry) bool {

@@ -140,7 +140,7 @@ func (c *Catalog) reserveBucketName(
 			case a.reply.GetKnows() < doc.wire.GetNeeds(): // ignore a node that lacks a required feature
 				a.err = &UnsupportedFeatureError{Nodes: []string{c.meta.Snapshot().NodeName(a.from)},
 					FeatureInUse: true}
-			case !isReservation(e) && doc.wire.GetBuckets()[name] == nil && isPurged(doc.wire, e):
+			case !isReservation(e) && doc.wire.GetBuckets()[name] == nil && predatesPurgeThreshold(doc.wire, e):
 				a.err = errors.New("the node has not yet purged a dropped bucket with the same name")
 			default:
 				p.replies[a.from] = e
@@ -246,7 +246,7 @@ func (c *Catalog) handleEntry(ctx context.Context, e *pb.BucketEntry, epoch uint
 	if reply.Epoch, reply.RingChanges = c.epochState(); reply.GetEpoch() != epoch || !c.meta.Snapshot().Bootstrapped() {
 		return reply, nil // the sender then sends its whole cluster metadata instead
 	}
-	if cur := c.meta.current.Load().doc.wire; cur.GetBuckets()[name] == nil && isPurged(cur, e) {
+	if cur := c.meta.current.Load().doc.wire; cur.GetBuckets()[name] == nil && predatesPurgeThreshold(cur, e) {
 		return nil, fmt.Errorf("bucket %q was dropped and purged", name)
 	}
 	if err := c.mergeEntry(ctx, e); err != nil {

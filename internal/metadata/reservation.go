@@ -128,7 +128,7 @@ func (c *Catalog) grantReservation(
 	}
 	name := requested.GetBucket().GetName()
 	doc := c.meta.current.Load().doc
-	if isPurged(doc.wire, requested) {
+	if predatesPurgeThreshold(doc.wire, requested) {
 		return nil, fmt.Errorf("failed to create bucket %q: the request took too long; try again", name)
 	}
 	if doc.supersedesReservation(name, requested) {

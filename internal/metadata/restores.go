@@ -102,7 +102,7 @@ func (c *Catalog) BeginRestoreInto(
 		return nil, err
 	}
 	restored := proto.CloneOf(target.entry)
-	if err := errors.Join(c.restoreIndexes(restored, settings), c.admitIndexes(ctx, settings)); err != nil {
+	if err := errors.Join(c.restoreIndexes(restored, settings), c.checkAndEnableIndexes(ctx, settings)); err != nil {
 		return nil, err
 	}
 	if err := c.restoreSchema(ctx, restored, settings.GetSchema()); err != nil {

@@ -51,7 +51,7 @@ func (c *Catalog) alterSchema(ctx context.Context, req *pb.AlterBucketRequest) (
 	if err := checkNotInternal(b.wire); err != nil {
 		return nil, err
 	}
-	if err := c.admitSchema(ctx, b.Name, []byte(b.Schema), req.GetSchema()); err != nil {
+	if err := c.checkAndEnableSchema(ctx, b.Name, []byte(b.Schema), req.GetSchema()); err != nil {
 		return nil, err
 	}
 	for attempt := range maxConflictRetries {
@@ -86,7 +86,7 @@ func checkSchemaSize(bucket string, schema []byte) error {
 
 // checkAndEnableSchema checks that the cluster metadata has space to replace the schema old by
 // next, and enables FeatureSchemas unless next is empty.
-func (c *Catalog) admitSchema(ctx context.Context, bucket string, old, next []byte) error {
+func (c *Catalog) checkAndEnableSchema(ctx context.Context, bucket string, old, next []byte) error {
 	if len(next) == 0 {
 		return nil
 	}
@@ -176,7 +176,7 @@ func (c *Catalog) restoreSchema(ctx context.Context, e *pb.BucketEntry, archived
 	if len(archived) == 0 && !hasSchemaState(e) {
 		return nil
 	}
-	if err := c.admitSchema(ctx, e.GetBucket().GetName(), e.GetBucket().GetSchema(), archived); err != nil {
+	if err := c.checkAndEnableSchema(ctx, e.GetBucket().GetName(), e.GetBucket().GetSchema(), archived); err != nil {
 		return err
 	}
 	if err := c.raiseSchemaBallot(e); err != nil {

@@ -29,7 +29,7 @@ type Acceptor struct {
 // the node must have lost decisions, and NewAcceptor returns an error.
 func NewAcceptor(self ring.NodeID, open Instance, last []byte, r Record) (*Acceptor, error) {
 	if r.Instance > open.number {
-		return nil, invalidSetup(open.number,
+		return nil, invalidConfigError(open.number,
 			"the acceptor state on disk is for Paxos instance %d, but the decisions of earlier instances are missing; fetch those decisions from other nodes first",
 			r.Instance)
 	}
@@ -116,8 +116,8 @@ func (a *Acceptor) checkRequest(instance uint64, b Ballot) (reply Reply, done bo
 		return Reply{Kind: Obsolete, Instance: instance, OpenInstance: open}, true, nil
 	case instance > open:
 		return Reply{Kind: AcceptorBehind, Instance: instance, OpenInstance: open}, true, nil
-	case b.Counter == 0 || b.Counter > maxCounter:
-		return invalid("the ballot counter must be between 1 and %d", uint64(maxCounter))
+	case b.Counter == 0 || b.Counter > maxBallotCounter:
+		return invalid("the ballot counter must be between 1 and %d", uint64(maxBallotCounter))
 	case !a.openInstance.HasAcceptor(b.Node):
 		return invalid("the proposer is not an acceptor of this instance")
 	case !a.openInstance.HasAcceptor(a.self):

@@ -50,7 +50,7 @@ func TestAcceptorRejectsInvalidRequests(t *testing.T) {
 	for name, m := range map[string]request{
 		"instance 0":        {do: Prepare, ballot: Ballot{9, testNode(1)}},
 		"no counter":        {do: Prepare, instance: 4, ballot: Ballot{0, testNode(1)}},
-		"counter too high":  {do: Prepare, instance: 4, ballot: Ballot{maxCounter + 1, testNode(1)}},
+		"counter too high":  {do: Prepare, instance: 4, ballot: Ballot{maxBallotCounter + 1, testNode(1)}},
 		"nobody":            {do: Prepare, instance: 4, ballot: Ballot{Counter: 9}},
 		"stranger":          {do: Prepare, instance: 4, ballot: Ballot{9, testNode(3)}},
 		"stranger's value":  {do: Accept, instance: 4, ballot: Ballot{9, testNode(3)}, value: "v"},

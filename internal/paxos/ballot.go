@@ -9,7 +9,7 @@ import (
 
 // maxBallotCounter is the highest valid ballot counter. It is low enough that incrementing a received
 // counter cannot overflow.
-const maxCounter = 1 << 62
+const maxBallotCounter = 1 << 62
 
 // Ballot identifies one attempt to get a value chosen. It includes the proposer's node ID, so two
 // proposers never share a ballot. The zero value means no ballot and sorts below all others.

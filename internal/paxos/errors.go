@@ -16,7 +16,7 @@ var (
 	ErrMalformedRecord = errors.New("malformed Paxos acceptor record")
 )
 
-func invalidSetup(instance uint64, format string, args ...any) error {
+func invalidConfigError(instance uint64, format string, args ...any) error {
 	return fmt.Errorf("%w: instance %d: %s", ErrInvalidConfig, instance, fmt.Sprintf(format, args...))
 }
 

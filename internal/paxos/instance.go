@@ -18,15 +18,15 @@ func NewInstance(number uint64, acceptors []ring.NodeID) (Instance, error) {
 	in := Instance{number: number, acceptors: slices.SortedFunc(slices.Values(acceptors), ring.NodeID.Compare)}
 	switch {
 	case number == 0:
-		return Instance{}, invalidSetup(0, "instance numbers start at 1")
+		return Instance{}, invalidConfigError(0, "instance numbers start at 1")
 	case len(acceptors) == 0:
-		return Instance{}, invalidSetup(number, "at least one acceptor is required")
+		return Instance{}, invalidConfigError(number, "at least one acceptor is required")
 	case in.acceptors[0].IsZero():
-		return Instance{}, invalidSetup(number, "an acceptor has no id")
+		return Instance{}, invalidConfigError(number, "an acceptor has no id")
 	}
 	for i, id := range in.acceptors[1:] {
 		if id == in.acceptors[i] {
-			return Instance{}, invalidSetup(number, "acceptor %v is listed twice", id)
+			return Instance{}, invalidConfigError(number, "acceptor %v is listed twice", id)
 		}
 	}
 	return in, nil
@@ -53,14 +53,16 @@ func (in Instance) index(id ring.NodeID) int {
 }
 
 // voteCounter counts votes by acceptor index, ignoring duplicates.
-type tally struct {
+type voteCounter struct {
 	voted []bool
 	count int
 }
 
-func newTally(in Instance) tally { return tally{voted: make([]bool, len(in.acceptors))} }
+func newVoteCounter(in Instance) voteCounter {
+	return voteCounter{voted: make([]bool, len(in.acceptors))}
+}
 
-func (t *tally) add(index int) {
+func (t *voteCounter) add(index int) {
 	if !t.voted[index] {
 		t.voted[index] = true
 		t.count++

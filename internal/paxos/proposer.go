@@ -69,8 +69,8 @@ type Proposer struct {
 	phase           phase
 	ballot          Ballot
 	highestSeen     Ballot // highest ballot seen in a rejection
-	promiseVotes    tally
-	acceptVotes     tally
+	promiseVotes    voteCounter
+	acceptVotes     voteCounter
 	highestAccepted Ballot // highest accepted ballot in this attempt's promises
 	// value is the value to propose: the value of highestAccepted if there is one, else ownValue.
 	value []byte
@@ -80,12 +80,12 @@ type Proposer struct {
 // The proposer retains value.
 func NewProposer(self ring.NodeID, in Instance, value []byte) (*Proposer, error) {
 	if !in.HasAcceptor(self) {
-		return nil, invalidSetup(in.number,
+		return nil, invalidConfigError(in.number,
 			"node %v is not an acceptor; only acceptors may propose, because they persist the ballots they have used",
 			self)
 	}
 	if reason := validateValue(value); reason != "" {
-		return nil, invalidSetup(in.number, "%s", reason)
+		return nil, invalidConfigError(in.number, "%s", reason)
 	}
 	return &Proposer{self: self, instance: in, ownValue: value}, nil
 }
@@ -98,7 +98,7 @@ func (p *Proposer) Start() Step {
 	}
 	p.phase = phaseLocalPrepare
 	p.ballot = Ballot{Counter: max(p.ballot.Counter, p.highestSeen.Counter) + 1, Node: p.self}
-	p.promiseVotes, p.acceptVotes = newTally(p.instance), newTally(p.instance)
+	p.promiseVotes, p.acceptVotes = newVoteCounter(p.instance), newVoteCounter(p.instance)
 	p.highestAccepted, p.value = Ballot{}, p.ownValue
 	return Step{Action: Prepare, To: []ring.NodeID{p.self}, Ballot: p.ballot}
 }

@@ -91,7 +91,7 @@ func TestProposerIsPreempted(t *testing.T) {
 	want(t, p.Handle(testNode(1), refused(Ballot{4, testNode(1)})), waits)
 	want(t, p.OnTimeout(), waits)
 	late := *p
-	late.acceptVotes = newTally(p.instance)
+	late.acceptVotes = newVoteCounter(p.instance)
 	late.Handle(testNode(0), accepted(1))
 	want(t, late.Handle(testNode(1), accepted(1)), `chosen to "" at 0: "mine", own true`)
 	want(t, p.Start(), `prepare to "0" at 6: "", own false`)

@@ -83,7 +83,7 @@ func DecodeRecord(b []byte) (Record, error) {
 // readBallot decodes a ballot whose counter is at least minCounter. A counter of 0 yields the zero
 // ballot.
 func readBallot(d *strict.Reader, field string, minCounter uint64) (b Ballot) {
-	if b.Counter = d.Uvarint(field, minCounter, maxCounter); b.Counter == 0 {
+	if b.Counter = d.Uvarint(field, minCounter, maxBallotCounter); b.Counter == 0 {
 		return b
 	}
 	offset := d.Off

@@ -14,7 +14,7 @@ func testRecords() []Record {
 	low, high := Ballot{1, testNode(0)}, Ballot{300, testNode(2)}
 	return []Record{
 		{Instance: 1, Promised: low},
-		{Instance: 1<<64 - 1, Promised: Ballot{maxCounter, testNode(4)}},
+		{Instance: 1<<64 - 1, Promised: Ballot{maxBallotCounter, testNode(4)}},
 		{Instance: 128, Promised: high, Accepted: low, Value: []byte("v")},
 		{Instance: 7, Promised: high, Accepted: high, Value: bytes.Repeat([]byte{9}, 200)},
 	}

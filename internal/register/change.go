@@ -90,7 +90,7 @@ type Step[V any] struct {
 // writes if the Evaluator applies them in sequence.
 type Change[V any] struct {
 	evaluate Evaluator[V]
-	quorum   QuorumFunc
+	isQuorum QuorumFunc
 	// isRetry reports that an earlier attempt, by any coordinator, may still take effect.
 	isRetry bool
 
@@ -113,7 +113,7 @@ func NewChange[V any](evaluate Evaluator[V], isRetry bool) *Change[V] {
 func (c *Change[V]) Begin(
 	epoch uint64, quorum QuorumFunc, prepared *PreparedBallot[V], newBallot func() Ballot,
 ) Step[V] {
-	c.epoch, c.quorum = epoch, quorum
+	c.epoch, c.isQuorum = epoch, quorum
 	if prepared != nil && prepared.Epoch == epoch {
 		// prepared.Value is stale if another coordinator has written since. Proposing a value
 		// derived from it is still safe, because a quorum would then reject the proposal. Refusing
@@ -144,7 +144,7 @@ func (c *Change[V]) OnAnswer(replica int, a Answer[V]) Step[V] {
 	switch {
 	case !a.Granted && !c.quorumPossible(granted):
 		return Step[V]{Retry: true}
-	case !c.quorum(granted):
+	case !c.isQuorum(granted):
 		return Step[V]{}
 	case c.phase == Accept:
 		return Step[V]{
@@ -152,14 +152,14 @@ func (c *Change[V]) OnAnswer(replica int, a Answer[V]) Step[V] {
 			Prepared: &PreparedBallot[V]{Epoch: c.epoch, Ballot: c.ballot.Next(), Value: c.value},
 		}
 	}
-	best, agreed := newest(c.answers, granted, c.quorum)
+	best, agreed := newest(c.answers, granted, c.isQuorum)
 	decision, value := c.evaluate(best.Value, best.Accepted.IsZero(), c.isRetry)
 	return c.stepForDecision(decision, value, best.Value, best.Accepted.IsZero(), agreed)
 }
 
 // quorumPossible reports whether the owners that have not rejected the message can form a quorum.
 func (c *Change[V]) quorumPossible(granted func(int) bool) bool {
-	return c.quorum(func(replica int) bool {
+	return c.isQuorum(func(replica int) bool {
 		_, answered := c.answers[replica]
 		return !answered || granted(replica)
 	})

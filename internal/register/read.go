@@ -3,14 +3,14 @@ package register
 // Read is the state machine of one linearizable read. It never prepares a ballot, so it does not
 // disrupt concurrent changes.
 type Read[V any] struct {
-	quorum        QuorumFunc
+	isQuorum      QuorumFunc
 	answers       map[int]Answer[V] // latest answer of each owner, by replica index
 	writeBackSent bool
 }
 
 // Begin starts a read attempt and returns the step that queries the owners.
 func (r *Read[V]) Begin(quorum QuorumFunc) Step[V] {
-	*r = Read[V]{quorum: quorum, answers: make(map[int]Answer[V])}
+	*r = Read[V]{isQuorum: quorum, answers: make(map[int]Answer[V])}
 	return Step[V]{Send: Message[V]{Kind: Query}}
 }
 
@@ -30,7 +30,7 @@ func (r *Read[V]) OnAnswer(replica int, a Answer[V]) Step[V] {
 }
 
 func (r *Read[V]) newest() (Answer[V], bool) {
-	return newest(r.answers, func(int) bool { return true }, r.quorum)
+	return newest(r.answers, func(int) bool { return true }, r.isQuorum)
 }
 
 // WriteBack asks the owners to accept the newest value at its original ballot. The coordinator

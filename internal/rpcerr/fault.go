@@ -42,7 +42,7 @@ const (
 	// requestIDEvictedKey is a metadata key that distinguishes the two causes of REQUEST_TOO_OLD.
 	// It is set if newer writes may have evicted the request ID from the item (see
 	// Fault.RequestIDEvicted). It is absent if the request is older than the retry window.
-	evictedKey = "evicted"
+	requestIDEvictedKey = "evicted"
 )
 
 // ErrClockJumped reports that the wall clock jumped relative to the monotonic clock, and that other
@@ -62,7 +62,7 @@ type Fault struct {
 // is a duplicate. A frequently written item retains only its latest request IDs, and this write's
 // ID may have been evicted.
 func (f *Fault) RequestIDEvicted() bool {
-	return f.Reason == pb.Reason_REASON_REQUEST_TOO_OLD && f.Metadata[evictedKey] != ""
+	return f.Reason == pb.Reason_REASON_REQUEST_TOO_OLD && f.Metadata[requestIDEvictedKey] != ""
 }
 
 // Error returns the message.
@@ -134,7 +134,7 @@ func From(err error) *Fault {
 		f.Message = TrimPackagePrefix(err) + "; use a causal context that was returned for this item"
 	case errors.Is(err, storage.ErrRequestIDEvicted):
 		f.Code, f.Reason = codes.FailedPrecondition, pb.Reason_REASON_REQUEST_TOO_OLD
-		f.Metadata = map[string]string{evictedKey: "true"}
+		f.Metadata = map[string]string{requestIDEvictedKey: "true"}
 	case errors.Is(err, storage.ErrRequestIDTooOld):
 		f.Code, f.Reason = codes.FailedPrecondition, pb.Reason_REASON_REQUEST_TOO_OLD
 	case errors.Is(err, coordinator.ErrRequestIDExpired):

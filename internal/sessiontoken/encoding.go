@@ -16,11 +16,11 @@ import (
 //	token = format(1) cluster(4) latest(8) horizon(8) entry* crc32(4)
 //	entry = bucket(8) item(8) actor(8) timestamp(8) request(8) onMajority(1)
 const (
-	format       = 1
-	headerSize   = 21
-	entrySize    = 41
-	checksumSize = 4
-	terminator   = "."
+	formatVersion = 1
+	headerSize    = 21
+	entrySize     = 41
+	checksumSize  = 4
+	terminator    = "."
 
 	// maxTextSize limits the input of Parse. It allows one entry (about 55 bytes of text) for each
 	// of the 4,096 calls that a Go client can have in flight.
@@ -31,15 +31,15 @@ var textEncoding = base64.RawURLEncoding.Strict()
 
 // String returns the text form of the token, which is empty for a new session.
 func (t *Token) String() string {
-	if t.cluster == 0 {
+	if t.clusterIDHash == 0 {
 		return ""
 	}
-	b := append(make([]byte, 0, headerSize+len(t.entries)*entrySize+checksumSize), format)
-	b = binary.BigEndian.AppendUint32(b, t.cluster)
+	b := append(make([]byte, 0, headerSize+len(t.entries)*entrySize+checksumSize), formatVersion)
+	b = binary.BigEndian.AppendUint32(b, t.clusterIDHash)
 	b = binary.BigEndian.AppendUint64(b, uint64(t.latest))
 	b = binary.BigEndian.AppendUint64(b, uint64(t.horizon))
 	for _, e := range t.entries {
-		for _, field := range []uint64{e.item.bucket, e.item.hash, uint64(e.dot.Actor), uint64(e.dot.HLC), e.request} {
+		for _, field := range []uint64{e.item.bucket, e.item.hash, uint64(e.dot.Actor), uint64(e.dot.HLC), e.requestIDHash} {
 			b = binary.BigEndian.AppendUint64(b, field)
 		}
 		if b = append(b, 0); e.onMajority {
@@ -78,8 +78,8 @@ func (t *Token) decode(text string) error {
 	switch {
 	case err != nil || end < headerSize || crc32.ChecksumIEEE(b[:end]) != binary.BigEndian.Uint32(b[end:]):
 		return errCorrupt
-	case b[0] != format:
-		return fmt.Errorf("%w: unsupported format %d (expected %d)", ErrInvalid, b[0], format)
+	case b[0] != formatVersion:
+		return fmt.Errorf("%w: unsupported format %d (expected %d)", ErrInvalid, b[0], formatVersion)
 	case (end-headerSize)%entrySize != 0 || binary.BigEndian.Uint32(b[1:]) == 0:
 		return errCorrupt
 	}
@@ -91,9 +91,9 @@ func (t *Token) decode(text string) error {
 			return errCorrupt
 		}
 		t.entries = append(t.entries, entry{
-			item:    itemID{field(e), field(e[8:])},
-			dot:     causal.Dot{Actor: causal.Actor(field(e[16:])), HLC: causal.HLC(field(e[24:]))},
-			request: field(e[32:]), onMajority: e[40] == 1,
+			item:          itemID{field(e), field(e[8:])},
+			dot:           causal.Dot{Actor: causal.Actor(field(e[16:])), HLC: causal.HLC(field(e[24:]))},
+			requestIDHash: field(e[32:]), onMajority: e[40] == 1,
 		})
 	}
 	return t.bind(binary.BigEndian.Uint32(b[1:]))

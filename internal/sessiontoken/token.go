@@ -33,7 +33,7 @@ var ErrInvalid = errors.New("invalid session token")
 // has this version, or one that replaced it. (3) Its timestamp is at most horizon, and a majority
 // of the owners have received it.
 type Token struct {
-	cluster uint32 // hash of the cluster ID; zero until Bind
+	clusterIDHash uint32 // hash of the cluster ID; zero until Bind
 	// latest is the highest timestamp that the session has observed.
 	latest causal.HLC
 	// horizon summarizes the versions that the session has observed but that are missing from
@@ -56,10 +56,10 @@ func newItemID(key causal.ItemKey) itemID {
 
 // entry identifies one version of an item that the client session has written or read.
 type entry struct {
-	item       itemID
-	dot        causal.Dot
-	request    uint64 // hash of the request ID; zero if the version has none
-	onMajority bool   // a majority of the owners hold this version or one that replaced it
+	item          itemID
+	dot           causal.Dot
+	requestIDHash uint64 // hash of the request ID; zero if the version has none
+	onMajority    bool   // a majority of the owners hold this version or one that replaced it
 }
 
 func compareEntries(a, b entry) int {
@@ -76,8 +76,8 @@ func hashRequestID(id causal.RequestID) uint64 {
 
 // presentOrReplacedIn reports whether state s contains e's version or a version that replaced it.
 // The rules are the same as in causal.Merge.
-func (e entry) reflectedIn(p causal.Policy, s causal.State) bool {
-	sameRequest := func(id causal.RequestID) bool { return e.request != 0 && hashRequestID(id) == e.request }
+func (e entry) presentOrReplacedIn(p causal.Policy, s causal.State) bool {
+	sameRequest := func(id causal.RequestID) bool { return e.requestIDHash != 0 && hashRequestID(id) == e.requestIDHash }
 	return e.dot.HLC <= s.Floor || s.Has(e.dot) || slices.ContainsFunc(s.Versions, func(v causal.Version) bool {
 		later := v.Dot.Compare(e.dot) > 0
 		if p == causal.LastWriteWins {
@@ -94,10 +94,10 @@ func (t *Token) Bind(clusterID [16]byte) error {
 }
 
 func (t *Token) bind(cluster uint32) error {
-	if t.cluster != 0 && cluster != 0 && t.cluster != cluster {
+	if t.clusterIDHash != 0 && cluster != 0 && t.clusterIDHash != cluster {
 		return fmt.Errorf("%w: it belongs to another cluster", ErrInvalid)
 	}
-	t.cluster = max(t.cluster, cluster)
+	t.clusterIDHash = max(t.clusterIDHash, cluster)
 	return nil
 }
 
@@ -131,7 +131,7 @@ func (t *Token) CoversHorizon(c ObservedState) bool {
 func (t *Token) Accepts(c ObservedState) bool {
 	item := newItemID(c.Item)
 	return t.CoversHorizon(c) && !slices.ContainsFunc(t.entries, func(e entry) bool {
-		if e.item != item || e.reflectedIn(c.Policy, c.State) {
+		if e.item != item || e.presentOrReplacedIn(c.Policy, c.State) {
 			return false
 		}
 		// c has no trace of e's version. A newer version in c may still have replaced it, because a
@@ -170,12 +170,12 @@ func (t *Token) RecordWrite(c ObservedState, v causal.Version) { t.record(c, []c
 func (t *Token) record(c ObservedState, versions []causal.Version) {
 	item := newItemID(c.Item)
 	t.entries = slices.DeleteFunc(slices.Clone(t.entries), func(e entry) bool {
-		return e.item == item && e.reflectedIn(c.Policy, c.State) && !causal.State{Versions: versions}.Has(e.dot)
+		return e.item == item && e.presentOrReplacedIn(c.Policy, c.State) && !causal.State{Versions: versions}.Has(e.dot)
 	})
 	for _, v := range versions {
 		t.latest = max(t.latest, v.Dot.HLC)
 		t.entries = append(t.entries, entry{
-			item: item, dot: v.Dot, request: hashRequestID(v.RequestID),
+			item: item, dot: v.Dot, requestIDHash: hashRequestID(v.RequestID),
 			onMajority: c.OnMajority || v.Dot.HLC <= c.State.Floor,
 		})
 	}
@@ -243,7 +243,7 @@ func (t *Token) ApplyWatermarks(w Watermarks) {
 // the reply. Parallel calls may have changed t in the meantime, so Advance applies only the
 // difference between sent and received. If sent is zero, Advance merges all of received into t.
 func (t *Token) Advance(sent, received Token) error {
-	if err := t.bind(received.cluster); err != nil {
+	if err := t.bind(received.clusterIDHash); err != nil {
 		return err
 	}
 	t.latest, t.horizon = max(t.latest, received.latest), max(t.horizon, received.horizon)

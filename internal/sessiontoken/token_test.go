@@ -26,7 +26,7 @@ func copyOf(item int, versions ...causal.Version) ObservedState {
 
 // tokenWith returns a token that has read item i at timestamp i, for i from first to last.
 func tokenWith(first, last int, onMajority bool) *Token {
-	token := &Token{cluster: 1}
+	token := &Token{clusterIDHash: 1}
 	for i := first; i <= last; i++ {
 		c := copyOf(i, version(1, causal.HLC(i), 1))
 		c.OnMajority = onMajority
@@ -160,7 +160,7 @@ func TestParallelCalls(t *testing.T) {
 
 func TestParseRejects(t *testing.T) {
 	text := tokenWith(1, 2, false).String()
-	bad := []string{".", text + (&Token{cluster: 2}).String(), strings.Repeat(text, maxTextSize/len(text)+1)}
+	bad := []string{".", text + (&Token{clusterIDHash: 2}).String(), strings.Repeat(text, maxTextSize/len(text)+1)}
 	for i := 1; i < len(text); i++ {
 		bad = append(bad, text[:i], text[:i]+string(text[i]^1)+text[i+1:])
 	}

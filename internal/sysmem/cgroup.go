@@ -21,7 +21,7 @@ func cgroupLimit(root fs.FS) Limit {
 		if !ok {
 			continue
 		}
-		for _, dir := range m.ancestry(cgroupPath(membership, m.v2)) {
+		for _, dir := range m.dirsDownTo(cgroupPath(membership, m.v2)) {
 			lowest = lowest.Min(dirLimit(root, dir, m.v2))
 		}
 	}
@@ -53,14 +53,16 @@ func dirLimit(root fs.FS, dir string, v2 bool) Limit {
 func cgroupPath(membership string, v2 bool) string {
 	for line := range strings.Lines(membership) {
 		fields := strings.SplitN(strings.TrimSuffix(line, "\n"), ":", 3)
-		if len(fields) == 3 && (v2 && fields[0] == "0" || !v2 && listsMemory(fields[1])) {
+		if len(fields) == 3 && (v2 && fields[0] == "0" || !v2 && includesMemoryController(fields[1])) {
 			return fields[2]
 		}
 	}
 	return ""
 }
 
-func listsMemory(list string) bool { return slices.Contains(strings.Split(list, ","), "memory") }
+func includesMemoryController(list string) bool {
+	return slices.Contains(strings.Split(list, ","), "memory")
+}
 
 // mount is a mounted cgroup hierarchy that can hold memory limits.
 type mount struct {
@@ -82,13 +84,13 @@ func parseMount(line string) (mount, bool) {
 		return mount{}, false
 	}
 	m := mount{mountEscapes.Replace(location[3]), mountEscapes.Replace(location[4]), filesystem[0] == "cgroup2"}
-	return m, m.v2 || filesystem[0] == "cgroup" && listsMemory(filesystem[2])
+	return m, m.v2 || filesystem[0] == "cgroup" && includesMemoryController(filesystem[2])
 }
 
 // dirsDownTo returns the directories from the mount point down to the given cgroup. It returns nil
 // if the cgroup is outside the mount. The path of a cgroup outside the process's cgroup namespace
 // starts with "/..".
-func (m mount) ancestry(cgroup string) []string {
+func (m mount) dirsDownTo(cgroup string) []string {
 	below, inside := strings.CutPrefix(cgroup+"/", strings.TrimSuffix(m.root, "/")+"/")
 	if cgroup == "" || !inside || strings.HasPrefix(below, "../") {
 		return nil

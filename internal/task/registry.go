@@ -39,17 +39,17 @@ func NodeNameFromID(id string) (node string, ok bool) {
 
 // Registry runs and tracks the tasks of one node. It is safe for concurrent use.
 type Registry struct {
-	node    string
-	now     func() time.Time
-	ctx     context.Context // canceled by Close
-	cancel  context.CancelFunc
-	running sync.WaitGroup // counts task goroutines
+	nodeName string
+	now      func() time.Time
+	ctx      context.Context // canceled by Close
+	cancel   context.CancelFunc
+	running  sync.WaitGroup // counts task goroutines
 
 	mu         sync.Mutex
 	closed     bool
 	lastID     int64 // numeric part of the latest task ID
 	numRunning int
-	tasks      map[string]*entry
+	tasksByID  map[string]*entry
 }
 
 // entry is the registry's state for one task. Registry.mu guards all fields except cancel.
@@ -64,7 +64,7 @@ type entry struct {
 
 // New returns a registry whose task IDs start with the node name. The caller must close it.
 func New(node string, now func() time.Time) *Registry {
-	r := &Registry{node: node, now: now, tasks: make(map[string]*entry)}
+	r := &Registry{nodeName: node, now: now, tasksByID: make(map[string]*entry)}
 	r.ctx, r.cancel = context.WithCancel(context.Background())
 	return r
 }
@@ -89,7 +89,7 @@ func (r *Registry) Start(
 	e := &entry{cancel: cancel, task: Task{
 		ID: r.newID(now), Kind: kind, Arguments: append([]Argument(nil), arguments...), Started: now, Version: 1,
 	}}
-	r.tasks[e.task.ID] = e
+	r.tasksByID[e.task.ID] = e
 	r.numRunning++
 	r.running.Go(func() {
 		defer cancel()
@@ -101,7 +101,7 @@ func (r *Registry) Start(
 // newID returns an increasing ID based on the time, so that a restarted node does not reuse IDs.
 func (r *Registry) newID(now time.Time) string {
 	r.lastID = max(r.lastID+1, now.UnixMilli())
-	return r.node + idSeparator + strconv.FormatInt(r.lastID, 36)
+	return r.nodeName + idSeparator + strconv.FormatInt(r.lastID, 36)
 }
 
 // finish records a task's result and evicts the oldest finished tasks beyond maxFinishedTasks.
@@ -121,12 +121,12 @@ func (r *Registry) finish(e *entry, err error) {
 	}
 	e.bumpVersionAndNotify()
 	ended := 0
-	for _, old := range newestFirst(r.tasks) {
+	for _, old := range newestFirst(r.tasksByID) {
 		if old.task.State == Running {
 			continue
 		}
 		if ended++; ended > maxFinishedTasks {
-			delete(r.tasks, old.task.ID)
+			delete(r.tasksByID, old.task.ID)
 		}
 	}
 }
@@ -145,8 +145,8 @@ func (e *entry) bumpVersionAndNotify() {
 func (r *Registry) List() []Task {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	out := make([]Task, 0, len(r.tasks))
-	for _, e := range newestFirst(r.tasks) {
+	out := make([]Task, 0, len(r.tasksByID))
+	for _, e := range newestFirst(r.tasksByID) {
 		out = append(out, e.task.clone())
 	}
 	return out
@@ -156,7 +156,7 @@ func (r *Registry) List() []Task {
 func (r *Registry) Get(id string) (Task, error) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	e := r.tasks[id]
+	e := r.tasksByID[id]
 	if e == nil {
 		return Task{}, ErrNotFound
 	}
@@ -169,7 +169,7 @@ func (r *Registry) Get(id string) (Task, error) {
 func (r *Registry) Wait(ctx context.Context, id string, version uint64) (Task, error) {
 	for {
 		r.mu.Lock()
-		e := r.tasks[id]
+		e := r.tasksByID[id]
 		if e == nil {
 			r.mu.Unlock()
 			return Task{}, ErrNotFound
@@ -196,7 +196,7 @@ func (r *Registry) Wait(ctx context.Context, id string, version uint64) (Task, e
 func (r *Registry) Cancel(id string) (Task, error) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	e := r.tasks[id]
+	e := r.tasksByID[id]
 	if e == nil {
 		return Task{}, ErrNotFound
 	}

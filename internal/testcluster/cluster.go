@@ -64,7 +64,7 @@ type Cluster struct {
 
 // clusterState is the state shared by a Cluster and the copies that Cluster.ForSubtest returns.
 type clusterState struct {
-	o       Options
+	opts    Options
 	label   string // pprof label of the nodes' goroutines
 	network *memnet.Network
 	members []*member
@@ -101,7 +101,7 @@ func New(t testing.TB, o Options) *Cluster {
 	seed := mathrand.Uint64()
 	before := goleak.IgnoreCurrent()
 	c := &Cluster{t: t, clusterState: &clusterState{
-		o: o, label: fmt.Sprintf("%016x", seed), conns: map[int]*grpc.ClientConn{},
+		opts: o, label: fmt.Sprintf("%016x", seed), conns: map[int]*grpc.ClientConn{},
 		rng:     mathrand.New(mathrand.NewPCG(seed, 1)),
 		network: memnet.New(memnet.Options{MaxLatency: time.Millisecond, Rand: mathrand.New(mathrand.NewPCG(seed, 2))}),
 	}}
@@ -144,30 +144,30 @@ func (c *Cluster) addMember(i int) error {
 	}
 	m.cfg.Name = c.Name(i)
 	m.cfg.Cluster = "test"
-	if i < c.o.Nodes {
-		m.cfg.BootstrapExpect = c.o.Nodes
+	if i < c.opts.Nodes {
+		m.cfg.BootstrapExpect = c.opts.Nodes
 	}
 	m.cfg.Partitions = 64
 	m.cfg.CacheBytes, m.cfg.MemTableBytes, m.cfg.ItemCacheBytes = 4<<20, 4<<20, 1<<20
 	m.cfg.DrainTimeout = 5 * time.Second
 	m.cfg.GossipAddr = gossipHost(i) + ":7402"
-	if c.o.RealGossip {
+	if c.opts.RealGossip {
 		var err error
 		if m.cfg.GossipAddr, err = freeGossipAddr(); err != nil {
 			return err
 		}
 	}
 	m.cfg.Join = []string{c.members[0].cfg.GossipAddr}
-	if c.o.RealDisk {
+	if c.opts.RealDisk {
 		m.cfg.Dir = c.t.TempDir()
 	} else {
 		m.cfg.Dir, m.fs = "/data", vfs.NewCrashableMem()
 	}
-	if c.o.API != nil {
+	if c.opts.API != nil {
 		m.cfg.APIAddr = "127.0.0.1:0"
 	}
-	if c.o.Configure != nil {
-		c.o.Configure(i, &m.cfg)
+	if c.opts.Configure != nil {
+		c.opts.Configure(i, &m.cfg)
 	}
 	return nil
 }
@@ -218,7 +218,7 @@ func (c *Cluster) close(before goleak.Option) {
 		}
 	}
 	find := func() error { return goleak.Find(before) }
-	if c.o.IgnoreUnrelatedGoroutines {
+	if c.opts.IgnoreUnrelatedGoroutines {
 		find = c.findLeaks
 	}
 	// memberlist does not wait for an in-flight probe, so wait for the probe to time out.

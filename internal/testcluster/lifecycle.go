@@ -28,9 +28,9 @@ func (c *Cluster) TryStart(i int) error {
 	m := c.members[i]
 	d := &dialer{network: c.network, conns: map[*linkConn]struct{}{}}
 	o := node.Options{
-		Config: m.cfg, Logger: m.log.logger(m.cfg.Name), ManualMoves: c.o.ManualMoves, MemoryLimit: c.o.MemoryLimit,
-		Console: c.o.Console,
-		API:     c.o.API,
+		Config: m.cfg, Logger: m.log.logger(m.cfg.Name), ManualMoves: c.opts.ManualMoves, MemoryLimit: c.opts.MemoryLimit,
+		Console: c.opts.Console,
+		API:     c.opts.API,
 		Now:     func() time.Time { return time.Now().Add(time.Duration(m.clockOffsetNanos.Load())) },
 		Listen:  m.listen,
 		Dial:    func(ctx context.Context, addr string) (net.Conn, error) { return c.dial(ctx, d, i, addr) },
@@ -43,7 +43,7 @@ func (c *Cluster) TryStart(i int) error {
 	if m.fs != nil {
 		o.FS = errorfs.Wrap(m.fs, &m.readErrors)
 	}
-	if !c.o.RealGossip {
+	if !c.opts.RealGossip {
 		transport, err := c.network.Listen(m.cfg.GossipAddr)
 		if err != nil {
 			return err
@@ -120,7 +120,7 @@ func (c *Cluster) Crash(i int) {
 	if m.node == nil {
 		return
 	}
-	if !c.o.RealGossip {
+	if !c.opts.RealGossip {
 		c.network.Kill(m.cfg.GossipAddr)
 	}
 	for _, p := range []*port{m.client, m.peer, m.http} {
@@ -140,7 +140,7 @@ func (c *Cluster) Wipe(i int) {
 	m := c.members[i]
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	if c.o.RealDisk {
+	if c.opts.RealDisk {
 		m.cfg.Dir = c.t.TempDir()
 		return
 	}

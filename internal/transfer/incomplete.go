@@ -34,7 +34,7 @@ func newIncompleteSet(e *ring.Epoch, tasks []Task) *incompleteSet {
 // streaming tasks of a new epoch have been computed, and for ranges that have finished streaming
 // since the tasks were computed.
 func (mv *Mover) MayBeIncomplete(e *ring.Epoch, partition, group int) bool {
-	if set := mv.incomplete.Load(); set != nil && set.epoch == e.Number {
+	if set := mv.incompletePartitions.Load(); set != nil && set.epoch == e.Number {
 		return set.partitions[groupPartition{group, partition}]
 	}
 	return e.Origin(partition, group) != 0 && slices.Contains(e.Owners(partition, group), mv.opts.Self)

@@ -19,7 +19,7 @@ func TestIncomplete(t *testing.T) {
 		mv := &Mover{opts: MoverOptions{Self: m.ID}}
 		plan := func(e *ring.Epoch, marks []storage.CompletedTransfer) []Task {
 			works := Plan(e, m.ID, []ring.Quorums{{N: 3, R: 2, W: 2}}, marks, func(ring.NodeID) bool { return false }, 0)
-			mv.incomplete.Store(newIncompleteSet(e, works))
+			mv.incompletePartitions.Store(newIncompleteSet(e, works))
 			return works
 		}
 		want := func(when string, e *ring.Epoch, unpulled bool) {

@@ -65,7 +65,7 @@ type Mover struct {
 	// plannedEpoch is the last epoch for which streaming tasks were computed, and streamingEpoch is
 	// the epoch of the current or most recent stream.
 	plannedEpoch, streamingEpoch atomic.Uint64
-	incomplete                   atomic.Pointer[incompleteSet] // owned partitions that still lack data
+	incompletePartitions         atomic.Pointer[incompleteSet] // owned partitions that still lack data
 	// lastServedNanos is the Unix time at which this node last received a valid page request.
 	lastServedNanos atomic.Int64
 }
@@ -88,7 +88,7 @@ func (mv *Mover) StreamRanges(ctx context.Context, e *ring.Epoch, quorums []ring
 			mv.opts.Logger.Error("cannot start range streaming", "error", err)
 			return
 		}
-		mv.incomplete.Store(newIncompleteSet(e, tasks))
+		mv.incompletePartitions.Store(newIncompleteSet(e, tasks))
 		if len(tasks) == 0 {
 			mv.plannedEpoch.Store(e.Number)
 			return

@@ -188,8 +188,8 @@ func rotate[T any](s []T, rotation uint64) {
 type markerIndex map[markerKey][]storage.CompletedTransfer
 
 type markerKey struct {
-	group  int
-	origin uint64 // epoch that introduced the range's owner set
+	group       int
+	originEpoch uint64 // epoch that introduced the range's owner set
 }
 
 // indexMarkers indexes the records of fully streamed ranges for markerIndex.covers.

@@ -32,9 +32,9 @@ type Progress struct {
 
 // progressStats accumulates Progress. It is safe for concurrent use.
 type progressStats struct {
-	mu       sync.Mutex
-	progress Progress
-	sources  map[ring.NodeID]bool // nodes currently being read
+	mu            sync.Mutex
+	progress      Progress
+	activeSources map[ring.NodeID]bool // nodes currently being read
 	// ranges holds the progress of each planned range.
 	ranges map[storage.Transfer]*rangeProgress
 }
@@ -49,7 +49,7 @@ func (t *progressStats) begin(tasks []Task, now time.Time) {
 	t.progress.Ranges, t.progress.Done, t.progress.StartTime, t.progress.FetchedBytes = len(tasks), 0, now, 0
 	// Errors of a previous call to Stream do not apply to this one.
 	t.progress.LastError = ""
-	t.sources, t.ranges = make(map[ring.NodeID]bool), make(map[storage.Transfer]*rangeProgress, len(tasks))
+	t.activeSources, t.ranges = make(map[ring.NodeID]bool), make(map[storage.Transfer]*rangeProgress, len(tasks))
 	for _, task := range tasks {
 		reads := task.NumRequiredSources
 		if task.SelfIsSource {
@@ -60,13 +60,13 @@ func (t *progressStats) begin(tasks []Task, now time.Time) {
 }
 
 // setSourceActive records whether this node is currently streaming from node id.
-func (t *progressStats) setActive(id ring.NodeID, active bool) {
+func (t *progressStats) setSourceActive(id ring.NodeID, active bool) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	if active {
-		t.sources[id] = true
+		t.activeSources[id] = true
 	} else {
-		delete(t.sources, id)
+		delete(t.activeSources, id)
 	}
 }
 
@@ -112,7 +112,7 @@ func (t *progressStats) recordComplete(m storage.Transfer) {
 func (t *progressStats) end() {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	clear(t.sources)
+	clear(t.activeSources)
 }
 
 // Progress returns a snapshot of the streaming progress.
@@ -121,7 +121,7 @@ func (p *Streamer) Progress() Progress {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	out := t.progress
-	for id := range t.sources {
+	for id := range t.activeSources {
 		out.Sources = append(out.Sources, id)
 	}
 	slices.SortFunc(out.Sources, ring.NodeID.Compare)

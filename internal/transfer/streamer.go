@@ -184,7 +184,7 @@ func (r *streamRun) startRead(ctx context.Context, j *job, source ring.NodeID) {
 	r.activeReads[source]++
 	r.numGoroutines++
 	r.numActiveReads++
-	r.streamer.stats.setActive(source, true)
+	r.streamer.stats.setSourceActive(source, true)
 	go func() { // Stream waits for this goroutine
 		r.results <- jobResult{job: j, source: source, err: r.streamer.readSource(ctx, r, j.Task, source)}
 	}()
@@ -201,7 +201,7 @@ func (r *streamRun) handleResult(ctx context.Context, result jobResult) error {
 	r.numActiveReads--
 	if r.activeReads[result.source]--; r.activeReads[result.source] == 0 {
 		delete(r.activeReads, result.source)
-		r.streamer.stats.setActive(result.source, false)
+		r.streamer.stats.setSourceActive(result.source, false)
 	}
 	switch {
 	case result.err == nil:

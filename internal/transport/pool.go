@@ -94,7 +94,7 @@ func (p *Pool) submit(peer Peer, bulk bool, c *call) (*stream, error) {
 		if err == nil {
 			err = s.submit(c)
 		}
-		if !mayRetry || !errors.Is(err, errReplaced) {
+		if !mayRetry || !errors.Is(err, errStreamReplaced) {
 			return s, err
 		}
 	}

@@ -47,5 +47,5 @@ func (s *stream) failExpiredCalls() {
 	if !next.IsZero() {
 		s.scheduleExpiry(next)
 	}
-	workers.Notify(s.wake) // in-flight slots may have been freed
+	workers.Notify(s.wakeWriterCh) // in-flight slots may have been freed
 }

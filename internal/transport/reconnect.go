@@ -11,7 +11,7 @@ import (
 )
 
 // errStreamReplaced closes a stream that has been replaced by a new one.
-var errReplaced = errors.New("the connection was replaced by a new one")
+var errStreamReplaced = errors.New("the connection was replaced by a new one")
 
 // errUntrusted closes a stream to a peer whose CA is no longer trusted.
 var errUntrusted = errors.New("the peer's certificate is no longer trusted")
@@ -54,7 +54,7 @@ func (l *link) reconnect(ctx context.Context) {
 	case <-ctx.Done():
 	}
 	if err != nil || !l.replace(old, next) {
-		next.cancel(errReplaced)
+		next.cancel(errStreamReplaced)
 		if !l.pool.opts.TLS.StillTrusts(old.tlsConn.Load()) {
 			old.cancel(errUntrusted)
 			return
@@ -86,11 +86,11 @@ func (s *stream) drain() {
 		s.mu.Lock()
 		idle := len(s.queue)+len(s.inFlightCalls) == 0
 		if idle {
-			s.closeErr = errReplaced // a racing call retries on the new stream
+			s.closeErr = errStreamReplaced // a racing call retries on the new stream
 		}
 		s.mu.Unlock()
 		if idle {
-			s.cancel(errReplaced)
+			s.cancel(errStreamReplaced)
 			return
 		}
 	}

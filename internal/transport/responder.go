@@ -22,13 +22,13 @@ type serverStream = grpc.BidiStreamingServer[pb.Frame, pb.Frame]
 // one goroutine per frame being handled. The gRPC handler goroutine (run) only waits, so that it
 // can return even if the writer is blocked by flow control.
 type responder struct {
-	server *Server
-	opts   *Options
-	stream serverStream
-	bulk   bool // true if the stream carries bulk traffic
-	from   Peer
-	hello  *pb.Hello          // the peer's handshake message
-	logPos logPositionTracker // the peer's WAL position; used only by the reader goroutine
+	server          *Server
+	opts            *Options
+	stream          serverStream
+	bulk            bool // true if the stream carries bulk traffic
+	from            Peer
+	hello           *pb.Hello          // the peer's handshake message
+	peerLogPosition logPositionTracker // the peer's WAL position; used only by the reader goroutine
 
 	ctx    context.Context
 	cancel context.CancelFunc
@@ -42,8 +42,8 @@ type responder struct {
 	replyQueue []queuedReply
 	replyBytes int // size of the replies in replyQueue and in the frame being sent
 
-	wake     chan struct{} // signals the writer that replyQueue is non-empty
-	dequeued chan struct{} // signals the reader that replyQueue has shrunk
+	wakeWriterCh chan struct{} // signals the writer that replyQueue is non-empty
+	dequeued     chan struct{} // signals the reader that replyQueue has shrunk
 }
 
 // queuedReply is a reply that waits for the writer. If request is non-nil, the request holds an
@@ -56,12 +56,12 @@ type queuedReply struct {
 
 func newResponder(s *Server, st serverStream, bulk bool) *responder {
 	rs := &responder{
-		server:   s,
-		opts:     &s.opts,
-		stream:   st,
-		bulk:     bulk,
-		wake:     make(chan struct{}, 1),
-		dequeued: make(chan struct{}, 1),
+		server:       s,
+		opts:         &s.opts,
+		stream:       st,
+		bulk:         bulk,
+		wakeWriterCh: make(chan struct{}, 1),
+		dequeued:     make(chan struct{}, 1),
 	}
 	if p, ok := peer.FromContext(st.Context()); ok {
 		rs.from.Addr = p.Addr.String()
@@ -143,7 +143,7 @@ func (rs *responder) handshake() error {
 	}
 	rs.hello = h
 	rs.from.ID, rs.from.ProcessID = NodeID(h.NodeId), h.Process
-	rs.logPos = rs.opts.recordHello(h, rs.opts.Now())
+	rs.peerLogPosition = rs.opts.recordHello(h, rs.opts.Now())
 	return nil
 }
 

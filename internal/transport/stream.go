@@ -26,23 +26,23 @@ type stream struct {
 	self     Identity // this node's identity when the stream was opened
 	counters *linkCounters
 
-	ctx        context.Context
-	cancel     context.CancelCauseFunc
-	logPos     logPositionTracker           // the peer's WAL position; used only by readLoop
-	gotReply   bool                         // true once a reply has arrived; owned by readLoop until it exits
-	tlsConn    atomic.Pointer[tlsconn.Conn] // set after the handshake
-	sentLogPos uint64                       // local WAL position last sent; accessed only by the writer
+	ctx             context.Context
+	cancel          context.CancelCauseFunc
+	peerLogPosition logPositionTracker           // the peer's WAL position; used only by readLoop
+	gotReply        bool                         // true once a reply has arrived; owned by readLoop until it exits
+	tlsConn         atomic.Pointer[tlsconn.Conn] // set after the handshake
+	sentLogPos      uint64                       // local WAL position last sent; accessed only by the writer
 
 	mu               sync.Mutex
 	closeErr         error // non-nil once the stream rejects new calls
 	queue            []*call
 	inFlightCalls    map[uint64]*call // in-flight calls by ID
 	outstandingBytes int              // size of all queued and in-flight calls
-	lastID           uint64
+	lastCallID       uint64
 	expiryTimer      *time.Timer
 	nextExpiry       time.Time // call deadline that expiryTimer is set for; zero if none
 
-	wake            chan struct{} // signals the writer that a call or an in-flight slot is available
+	wakeWriterCh    chan struct{} // signals the writer that a call or an in-flight slot is available
 	handshakeResult chan error    // receives the handshake result; capacity 1
 }
 
@@ -51,7 +51,7 @@ type clientStream = grpc.BidiStreamingClient[pb.Frame, pb.Frame]
 func newStream(l *link, peer Peer, self Identity) *stream {
 	s := &stream{
 		link: l, opts: &l.pool.opts, peer: peer, self: self, counters: &l.counters,
-		inFlightCalls: make(map[uint64]*call), wake: make(chan struct{}, 1), handshakeResult: make(chan error, 1),
+		inFlightCalls: make(map[uint64]*call), wakeWriterCh: make(chan struct{}, 1), handshakeResult: make(chan error, 1),
 	}
 	s.ctx, s.cancel = context.WithCancelCause(l.pool.ctx)
 	s.expiryTimer = time.AfterFunc(time.Hour, s.failExpiredCalls)
@@ -70,12 +70,12 @@ func (s *stream) submit(c *call) error {
 		s.counters.overloads.Add(1)
 		return &OverloadError{Peer: s.peer, QueuedRequests: len(s.queue), Bytes: s.outstandingBytes}
 	}
-	s.lastID++
-	c.req.Id = s.lastID
+	s.lastCallID++
+	c.req.Id = s.lastCallID
 	s.queue = append(s.queue, c)
 	s.outstandingBytes += c.size
 	s.scheduleExpiry(c.deadline)
-	workers.Notify(s.wake)
+	workers.Notify(s.wakeWriterCh)
 	return nil
 }
 
@@ -85,7 +85,7 @@ func (s *stream) abandon(c *call) (sent, removed bool) {
 	defer s.mu.Unlock()
 	if s.inFlightCalls[c.req.Id] == c {
 		delete(s.inFlightCalls, c.req.Id)
-		workers.Notify(s.wake)
+		workers.Notify(s.wakeWriterCh)
 	} else if i := slices.Index(s.queue, c); i >= 0 {
 		s.queue = slices.Delete(s.queue, i, i+1)
 	} else {
@@ -199,7 +199,7 @@ func (s *stream) handshake(conn *grpc.ClientConn) (clientStream, error) {
 	s.tlsConn.Store(tlsconn.FromContext(st.Context()))
 	// To estimate the clock offset, assume that the peer read its clock halfway through the round
 	// trip.
-	s.logPos = s.opts.recordHello(h, sentAt.Add(receivedAt.Sub(sentAt)/2))
+	s.peerLogPosition = s.opts.recordHello(h, sentAt.Add(receivedAt.Sub(sentAt)/2))
 	return st, nil
 }
 
@@ -241,14 +241,14 @@ func (s *stream) readLoop(st clientStream) error {
 
 func (s *stream) handleReplyFrame(f *pb.Frame) {
 	clockErr := s.opts.Clock.ObserveHLC(f.Hlc)
-	s.logPos.observe(s.opts, f.Acknowledged)
+	s.peerLogPosition.observe(s.opts, f.Acknowledged)
 	s.gotReply = true
 	completed := make(completedCalls, 0, len(f.Replies))
 	defer completed.runCallbacks()
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if len(s.queue) > 0 && len(s.inFlightCalls) >= s.opts.StreamInFlight {
-		workers.Notify(s.wake)
+		workers.Notify(s.wakeWriterCh)
 	}
 	for _, r := range f.Replies {
 		c := s.inFlightCalls[r.GetId()]

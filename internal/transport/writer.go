@@ -70,7 +70,7 @@ func (s *stream) nextBatch(idle <-chan time.Time) []*pb.PeerRequest {
 			return batch
 		}
 		select {
-		case <-s.wake:
+		case <-s.wakeWriterCh:
 			runtime.Gosched() // let runnable callers add their calls to this frame
 		case <-idle:
 			s.reportLogPosition()

@@ -35,7 +35,7 @@ func decodeAction(d decoder) (none client.Action, _ error) {
 	value, valueErr := a.value.bytes()
 	conditions, conditionErr := a.conditions()
 	ttl, ttlErr := parseOptionalField(a.ttl, parseTTL)
-	fence, fenceErr := parseOptionalField(a.fence, parseFence)
+	fence, fenceErr := parseOptionalField(a.fence, parseFencingToken)
 	if err := cmp.Or(valueErr, conditionErr, ttlErr, fenceErr, a.validate(value != nil, len(conditions))); err != nil {
 		return none, err
 	}
@@ -114,7 +114,7 @@ func parseTTL(text string) (client.CallOption, error) {
 	return nil, errors.New("ttl must be none, keep or a positive duration, such as 90s or 7d")
 }
 
-func parseFence(text string) (client.CallOption, error) {
+func parseFencingToken(text string) (client.CallOption, error) {
 	token, ok := parseHex(text)
 	if !ok || token == 0 {
 		return nil, errors.New("fence must be the token of a lease: 16 hex digits")

@@ -30,7 +30,7 @@ func decode(data []byte, into fields) error {
 		return errors.New("must be UTF-8; use the _base64 fields for binary data")
 	}
 	d := decoder{json.NewDecoder(bytes.NewReader(bytes.TrimPrefix(data, []byte("\ufeff"))))}
-	if err := d.object(into); errors.Is(err, io.EOF) {
+	if err := d.decodeObject(into); errors.Is(err, io.EOF) {
 		return errors.New("unexpected end of input")
 	} else if err != nil {
 		return err
@@ -49,7 +49,7 @@ func (d decoder) expect(want json.Delim, description string) error {
 	return err
 }
 
-func (d decoder) object(into fields) error {
+func (d decoder) decodeObject(into fields) error {
 	if err := d.expect('{', "an object"); err != nil {
 		return err
 	}
@@ -67,9 +67,9 @@ func (d decoder) object(into fields) error {
 		case nil:
 			err = fmt.Errorf("unknown field %.100q", name)
 		case elementDecoder:
-			err = d.list(name, target)
+			err = d.decodeList(name, target)
 		default:
-			err = d.scalar(name, target)
+			err = d.decodeScalar(name, target)
 		}
 		if err != nil {
 			return err
@@ -78,7 +78,7 @@ func (d decoder) object(into fields) error {
 	return d.expect('}', "the end of the object")
 }
 
-func (d decoder) list(name string, next elementDecoder) error {
+func (d decoder) decodeList(name string, next elementDecoder) error {
 	if err := d.expect('[', "a list of "+name); err != nil {
 		return err
 	}
@@ -97,7 +97,7 @@ func listSizeError(name string) error {
 	return fmt.Errorf("%s must be a list of 1 to %d objects", name, maxItems)
 }
 
-func (d decoder) scalar(name string, target any) error {
+func (d decoder) decodeScalar(name string, target any) error {
 	var raw json.RawMessage
 	if err := d.Decode(&raw); err != nil {
 		return fmt.Errorf("%s: %w", name, err)

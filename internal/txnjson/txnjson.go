@@ -65,7 +65,7 @@ func decodeItem(d decoder, all fields) (none client.ItemRef, _ error) {
 	all["bucket"] = &bucket
 	partitionField.addTo(all, "partition_key")
 	sortField.addTo(all, "sort_key")
-	if err := d.object(all); err != nil {
+	if err := d.decodeObject(all); err != nil {
 		return none, err
 	}
 	partition, partitionErr := partitionField.bytes()

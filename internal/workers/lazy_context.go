@@ -31,7 +31,7 @@ func NewLazyContext(parent context.Context, deadline time.Time) *LazyContext {
 func (t *LazyContext) Cancel() {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	if t.endErr = t.err(); t.endErr == nil {
+	if t.endErr = t.errLocked(); t.endErr == nil {
 		t.endErr = context.Canceled
 	}
 	if t.cancel != nil {
@@ -59,10 +59,10 @@ func (t *LazyContext) Done() <-chan struct{} {
 func (t *LazyContext) Err() error {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	return t.err()
+	return t.errLocked()
 }
 
-func (t *LazyContext) err() error {
+func (t *LazyContext) errLocked() error {
 	switch {
 	case t.endErr != nil:
 		return t.endErr

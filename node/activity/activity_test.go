@@ -95,11 +95,11 @@ func TestMergeUsesHistograms(t *testing.T) {
 func TestHistoryIsBounded(t *testing.T) {
 	r := NewRecorder("n1", "test", func() time.Time { return noon })
 	for i := range 2*maxSamples + 7 {
-		s := sample{endMs: noon.UnixMilli() + int64(i-2*maxSamples-6)*10_000, observed: sampleInterval}
+		s := sample{endMs: noon.UnixMilli() + int64(i-2*maxSamples-6)*10_000, measuredDuration: sampleInterval}
 		s.requests.Latency[0], s.diskBytes = 1, uint64(i)
 		r.recordSample(s)
 	}
-	totals := r.Totals(mustWindow(t, noon.Add(settleTime), maxRange))
+	totals := r.Totals(mustWindow(t, noon.Add(sampleRecordingDelay), maxRange))
 	if len(r.samples) != maxSamples || len(totals) != 72 || totals[71].GetDiskBytes() != uint64(2*maxSamples+6) {
 		t.Fatalf("%d samples in %d intervals", len(r.samples), len(totals))
 	}

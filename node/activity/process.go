@@ -16,12 +16,12 @@ type processUsage struct {
 
 // numRunningRecorders counts the running recorders in this process. It exceeds one under "starling dev",
 // which runs several nodes in one process.
-var numRunning atomic.Int64
+var numRunningRecorders atomic.Int64
 
 // nodeShare divides the usage of the process equally among its nodes, so that the sum over a
 // cluster counts each process once.
 func (u processUsage) nodeShare() processUsage {
-	n := max(numRunning.Load(), 1)
+	n := max(numRunningRecorders.Load(), 1)
 	u.cpu /= time.Duration(n)
 	u.residentBytes /= uint64(n)
 	return u

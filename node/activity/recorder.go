@@ -28,10 +28,10 @@ type sample struct {
 	endMs int64
 	// measuredDuration is the time that the sample actually covers. It differs from sampleInterval
 	// for the first sample after startup, and after the process has stalled.
-	observed  time.Duration
-	requests  telemetry.RequestTotals
-	process   processUsage
-	diskBytes uint64
+	measuredDuration time.Duration
+	requests         telemetry.RequestTotals
+	process          processUsage
+	diskBytes        uint64
 	// earlyRejections counts the requests that were rejected for overload before they reached the
 	// per-request metrics. The requests field does not include them.
 	earlyRejections uint64
@@ -39,7 +39,7 @@ type sample struct {
 
 // add sums the counters of two samples, and keeps the higher value of each gauge.
 func (s *sample) add(other *sample) {
-	s.observed += other.observed
+	s.measuredDuration += other.measuredDuration
 	s.requests.Latency.Add(&other.requests.Latency)
 	s.requests.Failures += other.requests.Failures
 	s.earlyRejections += other.earlyRejections
@@ -67,24 +67,24 @@ type Recorder struct {
 	node string // this node's name
 	now  func() time.Time
 
-	mu      sync.Mutex
-	samples []sample // a ring buffer of up to maxSamples elements
-	latest  int      // the index of the latest sample
+	mu          sync.Mutex
+	samples     []sample // a ring buffer of up to maxSamples elements
+	latestIndex int      // the index of the latest sample
 	// The events of peers have their own buffer, so that they cannot evict those of this node.
 	events, peerEvents []*pb.NodeEvent
 }
 
 // NewRecorder returns a recorder whose only event is the start of the named node.
 func NewRecorder(node, version string, now func() time.Time) *Recorder {
-	r := &Recorder{node: node, now: now, latest: -1}
+	r := &Recorder{node: node, now: now, latestIndex: -1}
 	r.recordEvent(node, "started, version "+version, false)
 	return r
 }
 
 // Run takes a sample at every multiple of sampleInterval until ctx is canceled.
 func (r *Recorder) Run(ctx context.Context, metrics *telemetry.Metrics, source Source) {
-	numRunning.Add(1)
-	defer numRunning.Add(-1)
+	numRunningRecorders.Add(1)
+	defer numRunningRecorders.Add(-1)
 	began, requests, process := time.Now(), metrics.RequestTotals(), readProcessUsage()
 	state := State{CertificateExpires: source.ActivityState().CertificateExpires}
 	for {
@@ -97,7 +97,7 @@ func (r *Recorder) Run(ctx context.Context, metrics *telemetry.Metrics, source S
 		ended, newRequests, newProcess := time.Now(), metrics.RequestTotals(), readProcessUsage()
 		newState := source.ActivityState()
 		s := sample{
-			endMs: r.now().Round(sampleInterval).UnixMilli(), observed: ended.Sub(began),
+			endMs: r.now().Round(sampleInterval).UnixMilli(), measuredDuration: ended.Sub(began),
 			requests: newRequests.Since(requests), process: newProcess, diskBytes: newState.DiskBytes,
 		}
 		s.earlyRejections = s.requests.EarlyRejections()
@@ -112,11 +112,11 @@ func (r *Recorder) Run(ctx context.Context, metrics *telemetry.Metrics, source S
 func (r *Recorder) recordSample(s sample) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	r.latest = (r.latest + 1) % maxSamples
-	if r.latest == len(r.samples) {
+	r.latestIndex = (r.latestIndex + 1) % maxSamples
+	if r.latestIndex == len(r.samples) {
 		r.samples = append(r.samples, s)
 	} else {
-		r.samples[r.latest] = s
+		r.samples[r.latestIndex] = s
 	}
 }
 
@@ -132,11 +132,11 @@ func (r *Recorder) Totals(w Window) (out []*pb.ActivityTotals) {
 	r.mu.Unlock()
 	for i := range sums {
 		s := &sums[i]
-		if s.observed == 0 {
+		if s.measuredDuration == 0 {
 			continue
 		}
 		t := &pb.ActivityTotals{
-			Index: uint32(i), ObservedMs: s.observed.Milliseconds(), LatencyCounts: s.requests.Latency[:],
+			Index: uint32(i), ObservedMs: s.measuredDuration.Milliseconds(), LatencyCounts: s.requests.Latency[:],
 			Failures: s.requests.Failures, MemoryBytes: unsetIfZero(s.process.residentBytes), DiskBytes: s.diskBytes,
 			EarlyRejections: s.earlyRejections,
 		}
@@ -153,8 +153,8 @@ func (r *Recorder) Moments() (out []telemetry.Moment) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	for age := min(len(r.samples), int(time.Hour/sampleInterval)) - 1; age >= 0; age-- {
-		s := &r.samples[(r.latest-age+maxSamples)%maxSamples]
-		latency, seconds := &s.requests.Latency, s.observed.Seconds()
+		s := &r.samples[(r.latestIndex-age+maxSamples)%maxSamples]
+		latency, seconds := &s.requests.Latency, s.measuredDuration.Seconds()
 		out = append(out, telemetry.Moment{
 			End: time.UnixMilli(s.endMs), DiskBytes: s.diskBytes,
 			Requests: float64(latency.Count()+s.earlyRejections) / seconds,
@@ -174,9 +174,9 @@ func (r *Recorder) ProcessResources() *pb.NodeResources {
 	}
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	if r.latest >= 0 && r.samples[r.latest].process.hasCPU {
-		s := &r.samples[r.latest]
-		out.CpuCores = proto.Float64(s.process.cpu.Seconds() / s.observed.Seconds())
+	if r.latestIndex >= 0 && r.samples[r.latestIndex].process.hasCPU {
+		s := &r.samples[r.latestIndex]
+		out.CpuCores = proto.Float64(s.process.cpu.Seconds() / s.measuredDuration.Seconds())
 	}
 	return out
 }

@@ -13,12 +13,12 @@ const (
 	maxIntervals = 90
 	// sampleRecordingDelay is how long after a sampling period ends that all nodes are expected to
 	// have recorded their sample. It allows for clock skew and scheduling delays.
-	settleTime = 2 * time.Second
+	sampleRecordingDelay = 2 * time.Second
 )
 
 // intervalLengths lists the interval lengths that a Window can use. The longest must be long enough
 // to cover maxRange with at most maxIntervals intervals.
-var steps = []time.Duration{sampleInterval, time.Minute, 5 * time.Minute, 20 * time.Minute}
+var intervalLengths = []time.Duration{sampleInterval, time.Minute, 5 * time.Minute, 20 * time.Minute}
 
 // Window is a period divided into at most maxIntervals intervals of equal length. Each interval
 // excludes its start and includes its end. The end of the window may cut the last interval short.
@@ -31,8 +31,8 @@ func NewWindow(now time.Time, lengthMs int64) (Window, error) {
 	if lengthMs < 0 || lengthMs > maxRange.Milliseconds() {
 		return Window{}, fmt.Errorf("the range is %d ms, but must be between 0 and 24 hours", lengthMs)
 	}
-	w := Window{endMs: now.Add(-settleTime).Truncate(sampleInterval).UnixMilli()}
-	for _, step := range steps {
+	w := Window{endMs: now.Add(-sampleRecordingDelay).Truncate(sampleInterval).UnixMilli()}
+	for _, step := range intervalLengths {
 		if w.stepMs = step.Milliseconds(); lengthMs <= maxIntervals*w.stepMs {
 			break
 		}

@@ -20,13 +20,13 @@ import (
 
 // securityHandler manages permissions, passwords, tokens, shared keys and node certificates.
 type securityHandler struct {
-	clock     *causal.Clock
-	admission *admission.Gate
-	state     *metadata.Manager
-	view      *cluster.View
-	access    *security.Access
-	keys      *security.Keys
-	certs     *certs.Manager
+	clock           *causal.Clock
+	admission       *admission.Gate
+	metadataManager *metadata.Manager
+	view            *cluster.View
+	access          *security.Access
+	keys            *security.Keys
+	certs           *certs.Manager
 }
 
 // ChangeRights grants or revokes permissions of users and roles.

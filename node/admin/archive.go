@@ -22,12 +22,12 @@ import (
 // backupHandler controls continuous backup, starts restores and records the results of disaster
 // recovery drills.
 type backupHandler struct {
-	cfg     config.Config
-	log     *slog.Logger
-	state   *metadata.Manager
-	buckets *cluster.BucketResolver
-	backup  *backup.Service
-	access  *security.Access
+	cfg             config.Config
+	log             *slog.Logger
+	metadataManager *metadata.Manager
+	buckets         *cluster.BucketResolver
+	backup          *backup.Service
+	access          *security.Access
 
 	bucketHandler   *bucketHandler
 	securityHandler *securityHandler
@@ -44,14 +44,14 @@ func (s *backupHandler) SetArchiving(
 				"backups rely on anti-entropy to verify that replicas are complete, " +
 					"but anti-entropy is disabled (--repair-interval 0)"))
 		}
-		if err := s.state.Snapshot().CheckFeature(metadata.FeatureArchive); err != nil {
+		if err := s.metadataManager.Snapshot().CheckFeature(metadata.FeatureArchive); err != nil {
 			return nil, archiveRPCError(err)
 		}
 		if err := s.backup.Monitor.CheckAllReady(ctx); err != nil {
 			return nil, archiveRPCError(err)
 		}
 	}
-	if err := s.state.SetArchiving(ctx, req.GetOn()); err != nil {
+	if err := s.metadataManager.SetArchiving(ctx, req.GetOn()); err != nil {
 		return nil, archiveRPCError(err)
 	}
 	s.topologyHandler.pushMetadata(ctx)
@@ -63,7 +63,7 @@ func (s *backupHandler) DescribeArchive(
 	ctx context.Context, req *pb.DescribeArchiveRequest,
 ) (*pb.DescribeArchiveResponse, error) {
 	var check *pb.ArchiveCheck
-	if req.GetCheck() && s.state.Snapshot().Archiving.On {
+	if req.GetCheck() && s.metadataManager.Snapshot().Archiving.On {
 		check = s.recentArchiveCheck(ctx)
 	}
 	out := s.backup.Monitor.Describe()
@@ -126,7 +126,7 @@ func addArchiveCheck(out *pb.DescribeArchiveResponse, check *pb.ArchiveCheck) {
 func (s *backupHandler) StartFullBackup(
 	ctx context.Context, _ *pb.StartFullBackupRequest,
 ) (*pb.StartFullBackupResponse, error) {
-	at, err := s.state.RequestFullBackup(ctx)
+	at, err := s.metadataManager.RequestFullBackup(ctx)
 	if err != nil {
 		return nil, archiveRPCError(err)
 	}

@@ -15,20 +15,20 @@ import (
 
 // bucketHandler creates, alters, lists and drops buckets.
 type bucketHandler struct {
-	self      ring.NodeID
-	readiness *cluster.ServingStatus
-	log       *slog.Logger
-	store     *storage.Store
-	state     *metadata.Manager
-	view      *cluster.View
-	peers     *peers.Peers
+	self            ring.NodeID
+	readiness       *cluster.ServingStatus
+	log             *slog.Logger
+	store           *storage.Store
+	metadataManager *metadata.Manager
+	view            *cluster.View
+	peers           *peers.Peers
 }
 
 // CreateBucket creates a bucket.
 func (s *bucketHandler) CreateBucket(
 	ctx context.Context, req *pb.CreateBucketRequest,
 ) (*pb.CreateBucketResponse, error) {
-	b, created, err := s.state.Catalog().Create(ctx, req.GetBucket())
+	b, created, err := s.metadataManager.Catalog().Create(ctx, req.GetBucket())
 	if err != nil {
 		return nil, rpcerr.FromBucketError(err)
 	}
@@ -37,7 +37,7 @@ func (s *bucketHandler) CreateBucket(
 
 // AlterBucket updates the mutable settings of a bucket.
 func (s *bucketHandler) AlterBucket(ctx context.Context, req *pb.AlterBucketRequest) (*pb.AlterBucketResponse, error) {
-	b, err := s.state.Catalog().Alter(ctx, req)
+	b, err := s.metadataManager.Catalog().Alter(ctx, req)
 	if err != nil {
 		return nil, rpcerr.FromBucketError(err)
 	}
@@ -46,7 +46,7 @@ func (s *bucketHandler) AlterBucket(ctx context.Context, req *pb.AlterBucketRequ
 
 // ListBuckets lists all buckets except internal ones, sorted by name.
 func (s *bucketHandler) ListBuckets(ctx context.Context, req *pb.ListBucketsRequest) (*pb.ListBucketsResponse, error) {
-	snap := s.state.Snapshot()
+	snap := s.metadataManager.Snapshot()
 	if !snap.Bootstrapped() {
 		return nil, rpcerr.NotReady("%s", s.readiness.NotReadyReason())
 	}
@@ -64,7 +64,7 @@ func (s *bucketHandler) ListBuckets(ctx context.Context, req *pb.ListBucketsRequ
 
 // DropBucket removes a bucket. Each node deletes the data when it learns of the drop.
 func (s *bucketHandler) DropBucket(ctx context.Context, req *pb.DropBucketRequest) (*pb.DropBucketResponse, error) {
-	if err := s.state.Catalog().Drop(ctx, req.GetName()); err != nil {
+	if err := s.metadataManager.Catalog().Drop(ctx, req.GetName()); err != nil {
 		return nil, rpcerr.FromBucketError(err)
 	}
 	return &pb.DropBucketResponse{}, nil

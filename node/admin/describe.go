@@ -22,7 +22,7 @@ const maxBlockerLines = 10
 // previewRebalance describes the effect of the rebalance that joint would start. A joint epoch
 // holds both the current and the next ring layout.
 func (s *topologyHandler) previewRebalance(ctx context.Context, joint *ring.Epoch) (*pb.PlanChangesResponse, error) {
-	snap := s.state.Snapshot()
+	snap := s.metadataManager.Snapshot()
 	var groups []int
 	for _, b := range snap.Buckets() {
 		groups = append(groups, joint.Column(b.ID, b.Group))
@@ -39,7 +39,7 @@ func (s *topologyHandler) previewRebalance(ctx context.Context, joint *ring.Epoc
 		out.Warnings = append(out.Warnings, strings.ReplaceAll(w.Text, w.Node.String(), s.view.Name(w.Node)))
 	}
 	out.Warnings = append(out.Warnings, s.adviceForPlan(snap, joint)...)
-	out.Warnings = append(out.Warnings, recordBucketWarnings(snap, joint)...)
+	out.Warnings = append(out.Warnings, transactionBucketWarnings(snap, joint)...)
 	replicaBytes := s.estimateReplicaBytes(ctx, snap.Epoch)
 	for _, group := range v.ByN {
 		planned := &pb.PlannedN{N: uint32(group.N), Moves: uint32(len(group.Moves)), NBefore: uint32(group.Bucket.N),
@@ -78,7 +78,7 @@ func (s *topologyHandler) memberZone(e *ring.Epoch, id ring.NodeID) string {
 func (s *topologyHandler) estimateReplicaBytes(ctx context.Context, e *ring.Epoch) float64 {
 	progress, _ := s.topology.AllProgress(ctx)
 	maxReplicas := 0
-	for _, c := range s.state.Snapshot().Groups() {
+	for _, c := range s.metadataManager.Snapshot().Groups() {
 		maxReplicas = max(maxReplicas, e.Replicas(c))
 	}
 	bytes, owned := uint64(0), 0
@@ -93,7 +93,7 @@ func (s *topologyHandler) estimateReplicaBytes(ctx context.Context, e *ring.Epoc
 func (s *topologyHandler) DescribeRing(
 	ctx context.Context, _ *pb.DescribeRingRequest,
 ) (*pb.DescribeRingResponse, error) {
-	snap := s.state.Snapshot()
+	snap := s.metadataManager.Snapshot()
 	e := snap.Epoch
 	out := &pb.DescribeRingResponse{
 		Epoch: e.Number, Layout: e.Base.Version(), Moving: e.Joint(),
@@ -182,7 +182,7 @@ func (s *topologyHandler) describeBlockers(ctx context.Context, snap *metadata.S
 		}
 		out = append(out, fmt.Sprintf(
 			"partition %d at N=%s: only %d of the required %d %v; waiting for %d more from among the nodes %v",
-			b.Partition, s.state.Snapshot().GroupName(b.N), b.Have, b.Need, b.Rule, b.Need-b.Have, names))
+			b.Partition, s.metadataManager.Snapshot().GroupName(b.N), b.Have, b.Need, b.Rule, b.Need-b.Have, names))
 	}
 	if more := len(blocked) - maxBlockerLines; more > 0 {
 		out = append(out, fmt.Sprintf("and %d more", more))
@@ -194,7 +194,7 @@ func (s *topologyHandler) describeBlockers(ctx context.Context, snap *metadata.S
 // replication factor of the internal bucket that stores transaction records. Package ring warns
 // about this too, but does not name the bucket. The operator could not find it, because bucket
 // listings omit internal buckets.
-func recordBucketWarnings(snap *metadata.Snapshot, joint *ring.Epoch) []string {
+func transactionBucketWarnings(snap *metadata.Snapshot, joint *ring.Epoch) []string {
 	b, ok := snap.TransactionRecords()
 	if !ok {
 		return nil

@@ -17,9 +17,9 @@ import (
 // faultHandler injects faults into this node for drills, which are failure tests that operators run
 // on a live cluster.
 type faultHandler struct {
-	cfg    config.Config
-	faults *fault.Injector
-	state  *metadata.Manager
+	cfg             config.Config
+	faults          *fault.Injector
+	metadataManager *metadata.Manager
 
 	statusHandler *statusHandler
 }
@@ -62,7 +62,7 @@ func requiredDrillMode(kill bool) string {
 
 // checkFaultTolerance returns an error if the cluster cannot safely lose this node right now.
 func (s *faultHandler) checkFaultTolerance(ctx context.Context) error {
-	snap := s.state.Snapshot()
+	snap := s.metadataManager.Snapshot()
 	if !snap.Bootstrapped() || snap.Epoch.Joint() {
 		return errDrillRefused("a rebalance is in progress; wait for it to finish (starling cluster status)")
 	}

@@ -26,7 +26,7 @@ func (s *securityHandler) Login(ctx context.Context, req *pb.LoginRequest) (*pb.
 	if err != nil {
 		return nil, err
 	}
-	s.awaitFirstKey(ctx)
+	s.awaitTokenSigningKey(ctx)
 	token, err := logins.Login(ctx, req.GetUser(), addr, secret.New(req.GetPassword()))
 	if err != nil {
 		return nil, loginRPCError(err)
@@ -43,7 +43,7 @@ func (s *securityHandler) CreateToken(
 	if err != nil {
 		return nil, err
 	}
-	s.awaitFirstKey(ctx)
+	s.awaitTokenSigningKey(ctx)
 	// Clamp the TTL so that the conversion cannot overflow.
 	ttl := time.Duration(min(max(req.GetTtlMs(), 0), 2*auth.MaxTokenTTL.Milliseconds())) * time.Millisecond
 	now := s.clock.WallTime()
@@ -87,7 +87,7 @@ func (s *securityHandler) RevokeToken(
 	admission.AuditTokenID(ctx, id)
 	// Revocation must first be enabled for the whole cluster, because nodes of an older release
 	// would keep accepting the token.
-	if err := s.state.EnableTokenRevocation(ctx); err != nil {
+	if err := s.metadataManager.EnableTokenRevocation(ctx); err != nil {
 		return nil, rpcerr.FromBucketError(fmt.Errorf("the token was not revoked: %w; "+
 			"to invalidate all of the user's tokens instead, change or remove the user's password", err))
 	}
@@ -142,7 +142,7 @@ func (s *securityHandler) authorizeCredentialChange(
 
 // awaitTokenSigningKey waits briefly for the shared key that signs tokens. A new cluster creates that key
 // only after it has become ready.
-func (s *securityHandler) awaitFirstKey(ctx context.Context) {
+func (s *securityHandler) awaitTokenSigningKey(ctx context.Context) {
 	ctx, cancel := context.WithTimeout(ctx, 2*time.Second)
 	defer cancel()
 	for len(s.access.Manager().Keys()) == 0 && workers.Sleep(ctx, 20*time.Millisecond) {
@@ -168,7 +168,7 @@ func loginRPCError(err error) error {
 		return errForbidden("%v", err)
 	case errors.Is(err, auth.ErrNoKeys):
 		return rpcerr.NotReady("%v", err)
-	case errors.Is(err, auth.ErrPasswordConflict), errors.Is(err, auth.ErrTokenChain):
+	case errors.Is(err, auth.ErrPasswordConflict), errors.Is(err, auth.ErrTokenChainTooLong):
 		return &rpcerr.Fault{Code: codes.FailedPrecondition, Reason: pb.Reason_REASON_FORBIDDEN, Message: err.Error()}
 	case errors.Is(err, auth.ErrPasswordLength), errors.Is(err, auth.ErrTokenTTL),
 		errors.Is(err, auth.ErrDocumentTooLarge), errors.Is(err, auth.ErrUserName),

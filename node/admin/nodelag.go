@@ -22,14 +22,14 @@ type repairFailureReasons map[antientropy.GroupPartition]string
 // partitionLags returns the repair lag (time since the last complete repair) of each partition that
 // this node owns, largest first, with the failure reason if it is known.
 func (s *statusHandler) partitionLags(reasons repairFailureReasons) []*pb.PartitionLag {
-	snap := s.state.Snapshot()
+	snap := s.metadataManager.Snapshot()
 	if !snap.Bootstrapped() {
 		return nil
 	}
 	shift := 64 - s.watermarks.PartitionBits()
 	var out []*pb.PartitionLag
-	for _, group := range s.state.Snapshot().Groups() {
-		bucket := s.state.Snapshot().DedicatedBucketName(group)
+	for _, group := range s.metadataManager.Snapshot().Groups() {
+		bucket := s.metadataManager.Snapshot().DedicatedBucketName(group)
 		for i := range snap.Epoch.Partitions() {
 			if !slices.Contains(snap.Epoch.Owners(i, group), s.self) {
 				// Skip partitions that this node no longer owns, or will own only after a
@@ -127,7 +127,7 @@ func (s *statusHandler) localFailureReasons() repairFailureReasons {
 // LagWarnings returns this node's repair lag warnings (yellow) and alarms (red) as text for the
 // readiness probe.
 func (s *statusHandler) LagWarnings() (out []string) {
-	if !s.state.Snapshot().Bootstrapped() {
+	if !s.metadataManager.Snapshot().Bootstrapped() {
 		return nil
 	}
 	lag := s.nodeLag()
@@ -154,7 +154,7 @@ func (s *statusHandler) LocalNodeReport(m *pb.ListHints) *pb.ListHintsReply {
 		out.Reason, out.Troubles = s.unavailableReason(), s.healthCounters()
 		out.MissingRanges, out.Security = uint32(s.rangeStreamer.MissingRanges().Total), s.securityStatus()
 	}
-	if m.GetLag() && s.state.Snapshot().Bootstrapped() {
+	if m.GetLag() && s.metadataManager.Snapshot().Bootstrapped() {
 		out.Lag, out.Setbacks = s.nodeLag(), groupFailureReasons(s.localFailureReasons())
 	}
 	if m.GetUsage() {

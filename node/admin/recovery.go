@@ -19,7 +19,7 @@ import (
 // must be members that the running rebalance removes, or former members that are still handing off
 // data.
 func (s *topologyHandler) SkipNodes(ctx context.Context, req *pb.SkipNodesRequest) (*pb.SkipNodesResponse, error) {
-	snap := s.state.Snapshot()
+	snap := s.metadataManager.Snapshot()
 	view := s.topology.PlannerView(snap, s.topology.CollectLiveness(ctx))
 	var skipped []ring.NodeID
 	for _, name := range req.GetNodes() {
@@ -29,7 +29,7 @@ func (s *topologyHandler) SkipNodes(ctx context.Context, req *pb.SkipNodesReques
 		}
 		skipped = append(skipped, id)
 	}
-	if err := s.state.DeclareDead(ctx, req.GetAcceptLoss(), skipped...); err != nil {
+	if err := s.metadataManager.DeclareDead(ctx, req.GetAcceptLoss(), skipped...); err != nil {
 		return nil, topologyRPCError(err)
 	}
 	s.log.Warn("nodes were marked as permanently lost; the cluster no longer waits for them",
@@ -44,7 +44,7 @@ func (s *topologyHandler) Recover(ctx context.Context, req *pb.RecoverRequest) (
 	doc := req.GetDocument()
 	var err error
 	if len(doc) > 0 {
-		doc, err = s.state.AdoptRecovery(ctx, doc)
+		doc, err = s.metadataManager.AdoptRecovery(ctx, doc)
 	} else {
 		doc, err = s.startRecovery(ctx, req.GetSurvivors())
 	}
@@ -54,7 +54,7 @@ func (s *topologyHandler) Recover(ctx context.Context, req *pb.RecoverRequest) (
 		}
 		return nil, topologyRPCError(err)
 	}
-	incarnation := s.state.Snapshot().Incarnation
+	incarnation := s.metadataManager.Snapshot().Incarnation
 	s.log.Warn("recovered the cluster without its permanently lost members", "incarnation", incarnation)
 	return &pb.RecoverResponse{Document: doc, NodeId: s.self[:], Incarnation: incarnation}, nil
 }
@@ -62,7 +62,7 @@ func (s *topologyHandler) Recover(ctx context.Context, req *pb.RecoverRequest) (
 // startRecovery recovers the cluster with the named survivors and returns the new metadata. It
 // first merges the metadata of all survivors, since one of them may know a newer bucket or epoch.
 func (s *topologyHandler) startRecovery(ctx context.Context, names []string) ([]byte, error) {
-	snap := s.state.Snapshot()
+	snap := s.metadataManager.Snapshot()
 	if !snap.Bootstrapped() {
 		return nil, metadata.ErrNotBootstrapped
 	}
@@ -77,22 +77,22 @@ func (s *topologyHandler) startRecovery(ctx context.Context, names []string) ([]
 	}
 	isSurvivor := func(id ring.NodeID) bool { return slices.Contains(survivors, id) }
 	if !slices.ContainsFunc(snap.Voters(), func(id ring.NodeID) bool { return !isSurvivor(id) }) {
-		return s.state.UnsafeRecover(ctx, survivors) // every voter is a survivor, so recovery has already run
+		return s.metadataManager.UnsafeRecover(ctx, survivors) // every voter is a survivor, so recovery has already run
 	}
 	for _, id := range survivors {
 		if id == s.self {
 			continue
 		}
-		if _, err := s.state.SyncWith(ctx, id); err != nil {
+		if _, err := s.metadataManager.SyncWith(ctx, id); err != nil {
 			return nil, errRecoveryRefused("failed to get cluster metadata from survivor %s (%v): "+
 				"all survivors must respond; if you have already run the recovery on one survivor, "+
 				"put that survivor first in the list", s.view.Name(id), err)
 		}
 	}
-	if err := s.validateRecovery(s.state.Snapshot().Voters(), isSurvivor, s.topology.CollectLiveness(ctx)); err != nil {
+	if err := s.validateRecovery(s.metadataManager.Snapshot().Voters(), isSurvivor, s.topology.CollectLiveness(ctx)); err != nil {
 		return nil, err
 	}
-	return s.state.UnsafeRecover(ctx, survivors)
+	return s.metadataManager.UnsafeRecover(ctx, survivors)
 }
 
 // validateRecovery returns an error if a voter that is not listed as a survivor may be alive, or if

@@ -105,7 +105,7 @@ func (r *repairTask) parseRequest(
 // others.
 func (r *repairTask) run(ctx context.Context) error {
 	members := make([]ring.NodeID, 0)
-	for _, m := range r.handler.state.Snapshot().Members() {
+	for _, m := range r.handler.metadataManager.Snapshot().Members() {
 		members = append(members, m.ID)
 	}
 	rounds := roundRobinPairs(members, r.nodeFilter)

@@ -17,10 +17,10 @@ import (
 func (s *backupHandler) RestoreBucket(
 	ctx context.Context, req *pb.RestoreBucketRequest,
 ) (*pb.RestoreBucketResponse, error) {
-	if _, known := s.state.Snapshot().Bucket(req.GetTo()); !known {
+	if _, known := s.metadataManager.Snapshot().Bucket(req.GetTo()); !known {
 		s.buckets.RefreshMetadata(ctx) // the bucket may have just been created through another node
 	}
-	target, exists := s.state.Snapshot().Bucket(req.GetTo())
+	target, exists := s.metadataManager.Snapshot().Bucket(req.GetTo())
 	if exists && target.Internal {
 		return nil, rpcerr.Invalid(pb.Reason_REASON_INVALID_ARGUMENT,
 			"bucket %s is internal; restore to a different name", rpcerr.QuoteTruncated(target.Name))
@@ -29,7 +29,7 @@ func (s *backupHandler) RestoreBucket(
 		if !exists {
 			return nil, rpcerr.FromBucketError(fmt.Errorf("bucket %q: %w", req.GetTo(), metadata.ErrUnknownBucket))
 		}
-		switch err := s.state.Catalog().CancelRestore(ctx, target); {
+		switch err := s.metadataManager.Catalog().CancelRestore(ctx, target); {
 		case errors.Is(err, metadata.ErrRestoreCanceling):
 			return nil, archiveRPCError(err)
 		case err != nil:
@@ -71,7 +71,7 @@ func (s *backupHandler) previewRestore(
 	if target != nil {
 		existing = target.Proto()
 	}
-	settings, adjustments, err := backup.AdaptSettings(p.Bucket, existing, len(s.state.Snapshot().Epoch.Base.Members()))
+	settings, adjustments, err := backup.AdaptSettings(p.Bucket, existing, len(s.metadataManager.Snapshot().Epoch.Base.Members()))
 	if err != nil {
 		return nil, err
 	}
@@ -100,15 +100,15 @@ func (s *backupHandler) startRestore(
 	switch {
 	case target != nil && target.Restore != nil && p.Restore.GetAllowPartial() &&
 		backup.RestoreSatisfies(target.Restore, p.Restore):
-		b, err = s.state.Catalog().AllowPartialRestore(ctx, target)
+		b, err = s.metadataManager.Catalog().AllowPartialRestore(ctx, target)
 	case target == nil || target.Restore != nil:
-		b, err = s.state.Catalog().CreateForRestore(ctx, settings, p.Restore)
+		b, err = s.metadataManager.Catalog().CreateForRestore(ctx, settings, p.Restore)
 	default:
 		// Check again, because planning may have taken minutes.
 		if err := s.bucketHandler.checkEmpty(ctx, target); err != nil {
 			return nil, bucketOccupiedRPCError(err)
 		}
-		b, err = s.state.Catalog().BeginRestoreInto(ctx, target, settings, p.Restore)
+		b, err = s.metadataManager.Catalog().BeginRestoreInto(ctx, target, settings, p.Restore)
 	}
 	switch {
 	case errors.Is(err, metadata.ErrOtherRestore):

@@ -25,7 +25,7 @@ func (s *backupHandler) RestoreCluster(
 		return nil, rpcerr.Invalid(pb.Reason_REASON_INVALID_ARGUMENT, "the restore time must not be negative")
 	}
 	s.buckets.RefreshMetadata(ctx) // an interrupted attempt may have created buckets through another node
-	if err := s.state.Snapshot().CheckFeature(metadata.FeatureCheckedRestore); err != nil {
+	if err := s.metadataManager.Snapshot().CheckFeature(metadata.FeatureCheckedRestore); err != nil {
 		return nil, archiveRPCError(err)
 	}
 	p, err := s.backup.Planner.PlanCluster(ctx, req)
@@ -83,7 +83,7 @@ func (s *backupHandler) previewBuckets(
 	var obstacles []string
 	for _, b := range p.Buckets {
 		name := b.Bucket.GetName()
-		target, exists := s.state.Snapshot().Bucket(name)
+		target, exists := s.metadataManager.Snapshot().Bucket(name)
 		preview, err := s.previewRestore(b.Plan, name, target)
 		switch {
 		case err != nil, !exists:

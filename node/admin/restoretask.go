@@ -40,7 +40,7 @@ func restoreTaskID(r *metadata.RestoreRecord) string {
 
 // listRestoreTasks returns the running restores and the most recent finished ones, newest first.
 func (s *taskHandler) listRestoreTasks() (out []*pb.Task) {
-	records := s.state.Restores()
+	records := s.metadataManager.Restores()
 	if len(records) == 0 {
 		return nil
 	}
@@ -66,7 +66,7 @@ func (s *taskHandler) findRestore(id string) *metadata.RestoreRecord {
 	if !strings.HasPrefix(id, restoreTaskKind+":") {
 		return nil
 	}
-	for _, r := range s.state.Restores() {
+	for _, r := range s.metadataManager.Restores() {
 		if restoreTaskID(&r) == id {
 			return &r
 		}
@@ -134,12 +134,12 @@ func (s *taskHandler) awaitRestoreTask(ctx context.Context, req *pb.GetTaskReque
 func (s *taskHandler) cancelRestoreTask(
 	ctx context.Context, r *metadata.RestoreRecord,
 ) (*pb.CancelTaskResponse, error) {
-	b, exists := s.state.Snapshot().BucketByID(r.ID)
+	b, exists := s.metadataManager.Snapshot().BucketByID(r.ID)
 	if r.EndedAt == 0 && exists {
 		if !r.CreatedBucket {
 			return nil, errCannotCancel(r.Name)
 		}
-		switch err := s.state.Catalog().DropIfRestoring(ctx, b); {
+		switch err := s.metadataManager.Catalog().DropIfRestoring(ctx, b); {
 		case errors.Is(err, metadata.ErrCancelBlocked):
 			return nil, archiveRPCError(fmt.Errorf("%w; try again later, or drop bucket %s (starling bucket drop)",
 				err, rpcerr.QuoteTruncated(r.Name)))

@@ -106,12 +106,12 @@ type Options struct {
 func New(o Options) *Service {
 	s := &Service{}
 	s.bucketHandler = &bucketHandler{
-		self: o.View.Self(), readiness: o.Status, log: o.Log, store: o.Store, state: o.Metadata, view: o.View,
+		self: o.View.Self(), readiness: o.Status, log: o.Log, store: o.Store, metadataManager: o.Metadata, view: o.View,
 		peers: o.Peers,
 	}
 	s.statusHandler = &statusHandler{
 		cfg: o.Config, self: o.View.Self(), readiness: o.Status, version: o.Version,
-		store: o.Store, clock: o.Clock, admission: o.Admission, slowLog: o.SlowLog, state: o.Metadata,
+		store: o.Store, clock: o.Clock, admission: o.Admission, slowLog: o.SlowLog, metadataManager: o.Metadata,
 		view: o.View, buckets: o.Buckets, gossip: o.Gossip, detector: o.Detector, peers: o.Peers,
 		transactions:   o.Transactions,
 		repairSessions: o.RepairSessions, watermarkRounds: o.WatermarkRounds, watermarks: o.Watermarks,
@@ -119,29 +119,29 @@ func New(o Options) *Service {
 		bucketHandler: s.bucketHandler,
 	}
 	s.topologyHandler = &topologyHandler{
-		clock: o.Clock, self: o.View.Self(), log: o.Log, tasks: o.Tasks, state: o.Metadata, view: o.View,
+		clock: o.Clock, self: o.View.Self(), log: o.Log, tasks: o.Tasks, metadataManager: o.Metadata, view: o.View,
 		buckets: o.Buckets, detector: o.Detector, epochConsensus: o.EpochConsensus, topology: o.Topology,
 		rangeStreamer: o.RangeStreamer,
 	}
 	s.securityHandler = &securityHandler{
-		clock: o.Clock, admission: o.Admission, state: o.Metadata, view: o.View, access: o.Access, keys: o.Keys,
+		clock: o.Clock, admission: o.Admission, metadataManager: o.Metadata, view: o.View, access: o.Access, keys: o.Keys,
 		certs: o.Certs,
 	}
 	s.faultHandler = &faultHandler{
-		cfg: o.Config, faults: o.Faults, state: o.Metadata, statusHandler: s.statusHandler,
+		cfg: o.Config, faults: o.Faults, metadataManager: o.Metadata, statusHandler: s.statusHandler,
 	}
 	s.activityHandler = &activityHandler{
 		recorder: o.Activity, buckets: o.Buckets, store: o.Store, clock: o.Clock, view: o.View, peers: o.Peers,
 		watermarks: o.Watermarks, certs: o.Certs, statusHandler: s.statusHandler,
 	}
 	s.backupHandler = &backupHandler{
-		cfg: o.Config, log: o.Log, state: o.Metadata, buckets: o.Buckets, backup: o.Backup, access: o.Access,
+		cfg: o.Config, log: o.Log, metadataManager: o.Metadata, buckets: o.Buckets, backup: o.Backup, access: o.Access,
 		bucketHandler: s.bucketHandler, securityHandler: s.securityHandler,
 		topologyHandler: s.topologyHandler,
 	}
 	s.taskHandler = &taskHandler{
 		cfg: o.Config, self: o.View.Self(), log: o.Log, stopping: o.Stopping, clock: o.Clock,
-		tasks: o.Tasks, state: o.Metadata, view: o.View, buckets: o.Buckets, detector: o.Detector,
+		tasks: o.Tasks, metadataManager: o.Metadata, view: o.View, buckets: o.Buckets, detector: o.Detector,
 		peers: o.Peers, repairSessions: o.RepairSessions, backup: o.Backup, undoRunner: o.Undo,
 	}
 	return s

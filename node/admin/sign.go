@@ -16,7 +16,7 @@ import (
 // isRemovedNodeName reports whether a node with this name has left the ring and no member reuses
 // the name.
 func (s *securityHandler) isRemovedNodeName(name string) bool {
-	snap := s.state.Snapshot()
+	snap := s.metadataManager.Snapshot()
 	for _, m := range snap.Members() {
 		if s.view.Name(m.ID) == name {
 			return false

@@ -41,7 +41,7 @@ type statusHandler struct {
 	clock           *causal.Clock
 	admission       *admission.Gate
 	slowLog         *slowlog.Recorder
-	state           *metadata.Manager
+	metadataManager *metadata.Manager
 	view            *cluster.View
 	buckets         *cluster.BucketResolver
 	gossip          *membership.Membership
@@ -65,7 +65,7 @@ const assumedReplicationFactor = 3
 // Status returns the state of all known nodes. It also works on a node that is not ready, so that
 // operators can diagnose that node.
 func (s *statusHandler) Status(ctx context.Context, req *pb.StatusRequest) (*pb.StatusResponse, error) {
-	snap := s.state.Snapshot()
+	snap := s.metadataManager.Snapshot()
 	resp := &pb.StatusResponse{
 		Cluster: snap.Cluster, NodeId: s.self[:], Version: s.version, ServerTimeMs: s.clock.WallTime().UnixMilli(),
 		OpenTo: s.exposurePolicy.DescribeOpenAccess(),
@@ -161,7 +161,7 @@ func (s *statusHandler) liveness(id ring.NodeID) pb.Liveness {
 
 // Ring returns the epoch, node addresses and buckets that clients need to route requests.
 func (s *statusHandler) Ring(_ context.Context, req *pb.RingRequest) (*pb.RingResponse, error) {
-	snap := s.state.Snapshot()
+	snap := s.metadataManager.Snapshot()
 	if !snap.Bootstrapped() {
 		return nil, rpcerr.NotReady("%s", s.readiness.NotReadyReason())
 	}

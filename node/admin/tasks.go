@@ -32,20 +32,20 @@ import (
 // taskHandler starts repair tasks and undo tasks (which revert a bucket's changes in a time
 // window), and lists, awaits and cancels tasks on any node.
 type taskHandler struct {
-	cfg            config.Config
-	self           ring.NodeID
-	log            *slog.Logger
-	stopping       context.Context // canceled when the node begins to shut down
-	clock          *causal.Clock
-	tasks          *task.Registry
-	state          *metadata.Manager
-	view           *cluster.View
-	buckets        *cluster.BucketResolver
-	detector       *membership.Detector
-	peers          *peers.Peers
-	repairSessions *repair.Sessions
-	backup         *backup.Service
-	undoRunner     *undo.Runner
+	cfg             config.Config
+	self            ring.NodeID
+	log             *slog.Logger
+	stopping        context.Context // canceled when the node begins to shut down
+	clock           *causal.Clock
+	tasks           *task.Registry
+	metadataManager *metadata.Manager
+	view            *cluster.View
+	buckets         *cluster.BucketResolver
+	detector        *membership.Detector
+	peers           *peers.Peers
+	repairSessions  *repair.Sessions
+	backup          *backup.Service
+	undoRunner      *undo.Runner
 
 	// undoMu is held from the check for a conflicting undo task until the new one has started, so
 	// that two requests cannot both pass the check.
@@ -119,7 +119,7 @@ func (s *taskHandler) nodeRunningTask(id string) (ring.NodeID, error) {
 	case ok && name == s.cfg.Name:
 		return s.self, nil
 	case ok:
-		for _, m := range s.state.Snapshot().Members() {
+		for _, m := range s.metadataManager.Snapshot().Members() {
 			if s.view.Attributes(m.ID).Name == name {
 				return m.ID, nil
 			}

@@ -31,17 +31,17 @@ import (
 // topologyHandler stages, applies and describes topology changes, and recovers a cluster that has
 // lost its quorum.
 type topologyHandler struct {
-	clock          *causal.Clock
-	self           ring.NodeID
-	log            *slog.Logger
-	tasks          *task.Registry
-	state          *metadata.Manager
-	view           *cluster.View
-	buckets        *cluster.BucketResolver
-	detector       *membership.Detector
-	epochConsensus *consensus.Decider
-	topology       *topology.Manager
-	rangeStreamer  *transfer.Mover
+	clock           *causal.Clock
+	self            ring.NodeID
+	log             *slog.Logger
+	tasks           *task.Registry
+	metadataManager *metadata.Manager
+	view            *cluster.View
+	buckets         *cluster.BucketResolver
+	detector        *membership.Detector
+	epochConsensus  *consensus.Decider
+	topology        *topology.Manager
+	rangeStreamer   *transfer.Mover
 }
 
 // StageChanges validates topology changes and records them in the cluster metadata as pending
@@ -49,7 +49,7 @@ type topologyHandler struct {
 func (s *topologyHandler) StageChanges(
 	ctx context.Context, req *pb.StageChangesRequest,
 ) (*pb.StageChangesResponse, error) {
-	snap := s.state.Snapshot()
+	snap := s.metadataManager.Snapshot()
 	if len(req.GetChanges())+len(req.GetWithdraw()) > ring.MaxMembers+metadata.MaxBuckets {
 		return nil, rpcerr.Invalid(pb.Reason_REASON_INVALID_ARGUMENT, "too many topology changes (maximum %d)",
 			ring.MaxMembers+metadata.MaxBuckets)
@@ -67,12 +67,12 @@ func (s *topologyHandler) StageChanges(
 	if err != nil {
 		return nil, err
 	}
-	if err := s.state.UpdateStagedChanges(ctx, withdraw, changes); err != nil {
+	if err := s.metadataManager.UpdateStagedChanges(ctx, withdraw, changes); err != nil {
 		return nil, topologyRPCError(err)
 	}
 	s.pushMetadata(ctx)
 	s.pushMetadataToJoiners(ctx, snap)
-	return &pb.StageChangesResponse{Staged: s.state.Snapshot().Staged}, nil
+	return &pb.StageChangesResponse{Staged: s.metadataManager.Snapshot().Staged}, nil
 }
 
 // maxPushTargets caps the members that pushMetadata contacts. The rest learn through gossip.
@@ -86,13 +86,13 @@ func (s *topologyHandler) pushMetadata(ctx context.Context) {
 	var wg sync.WaitGroup
 	defer wg.Wait()
 	sent := 0
-	for _, m := range s.state.Snapshot().Members() {
+	for _, m := range s.metadataManager.Snapshot().Members() {
 		if m.ID == s.self || s.detector.State(m.ID) != membership.Alive || sent == maxPushTargets {
 			continue
 		}
 		sent++
 		wg.Go(func() {
-			if _, err := s.state.SyncWith(ctx, m.ID); err != nil {
+			if _, err := s.metadataManager.SyncWith(ctx, m.ID); err != nil {
 				s.log.Debug("failed to send the staged topology changes to a member",
 					"node", s.view.Name(m.ID), "error", err)
 			}
@@ -108,7 +108,7 @@ func (s *topologyHandler) pushMetadataToJoiners(ctx context.Context, snap *metad
 	for _, peer := range s.view.Nodes() {
 		if peer.ID != s.self && peer.State == membership.Alive && len(peer.Meta.GetClusterId()) == 0 &&
 			!snap.IsMember(peer.ID) {
-			if _, err := s.state.SyncWith(ctx, peer.ID); err != nil {
+			if _, err := s.metadataManager.SyncWith(ctx, peer.ID); err != nil {
 				s.log.Debug("failed to send the staged topology changes to a joining node",
 					"node", s.view.Name(peer.ID), "error", err)
 			}
@@ -149,7 +149,7 @@ func (s *topologyHandler) buildJointEpoch(ctx context.Context) (*ring.Epoch, err
 	deadline := s.clock.WallTime().Add(discoveryTimeout)
 	for attempt := 0; ; attempt++ {
 		reports := s.topology.CollectLiveness(ctx)
-		snap := s.state.Snapshot() // reread, so that a withdrawn change is not applied
+		snap := s.metadataManager.Snapshot() // reread, so that a withdrawn change is not applied
 		if snap.Epoch.Joint() {
 			return nil, topologyRPCError(metadata.ErrRebalancing)
 		}

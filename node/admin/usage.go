@@ -15,7 +15,7 @@ import (
 // the other replicas give a similar estimate.
 func (s *bucketHandler) localUsage() []*pb.BucketUsage {
 	var out []*pb.BucketUsage
-	for _, b := range s.state.Snapshot().Buckets() {
+	for _, b := range s.metadataManager.Snapshot().Buckets() {
 		u, err := s.store.Usage(b.ID)
 		if err != nil {
 			s.log.Warn("failed to determine the disk usage of a bucket", "bucket", b.Name, "error", err)
@@ -60,7 +60,7 @@ func (s *bucketHandler) checkEmpty(ctx context.Context, b *metadata.Bucket) erro
 	if u := totals[b.ID]; u == nil || u.GetItems() > 0 {
 		return &backup.DestinationOccupiedError{Bucket: b.Name, Reason: "is not empty"}
 	}
-	epoch := s.state.Snapshot().Epoch
+	epoch := s.metadataManager.Snapshot().Epoch
 	for p := range epoch.Partitions() {
 		owners, numAnswered := epoch.Owners(p, epoch.Column(b.ID, b.Group)), 0
 		for _, id := range owners {
@@ -79,7 +79,7 @@ func (s *bucketHandler) checkEmpty(ctx context.Context, b *metadata.Bucket) erro
 // Replicas on nodes that do not respond are assumed to be of average size.
 func (s *bucketHandler) fillUsageEstimates(ctx context.Context, buckets []*pb.Bucket) {
 	totals, answered := s.collectUsage(ctx)
-	layout := s.state.Snapshot().Epoch.Base
+	layout := s.metadataManager.Snapshot().Epoch.Base
 	for _, b := range buckets {
 		copies := 0.0 // number of full copies of the bucket on the nodes that responded
 		for id, ok := range answered {

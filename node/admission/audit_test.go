@@ -31,7 +31,7 @@ func TestRefusalBudget(t *testing.T) {
 	now := time.Now()
 	flood := func(user func(i int) string) (logged int) {
 		for i := range 10 * maxRefusalEntries {
-			if b.take(user(i), now) {
+			if b.allow(user(i), now) {
 				logged++
 			}
 		}
@@ -40,7 +40,7 @@ func TestRefusalBudget(t *testing.T) {
 	if got := flood(func(int) string { return "app" }); got != maxRefusalEntriesPerUser {
 		t.Errorf("one user got %d entries, want %d", got, maxRefusalEntriesPerUser)
 	}
-	if !b.take("ann", now) {
+	if !b.allow("ann", now) {
 		t.Error("one user's flood hides the refusal of another")
 	}
 	now = now.Add(denialLogInterval)

@@ -52,7 +52,7 @@ type Gate struct {
 	// calls that would be denied if TLS were required.
 	denials, dryRunDenials denialLog
 	// refusalLogLimiter limits the individual audit entries for refused administrative calls.
-	refusals               refusalBudget
+	refusalLogLimiter      refusalBudget
 	numWaitChangeCalls     atomic.Int64 // WaitChange calls in flight
 	numShed, lastShedNanos atomic.Int64 // count of overload rejections, and the last one's Unix time in ns
 }

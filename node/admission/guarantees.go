@@ -15,7 +15,7 @@ func (g *Gate) GuaranteesServiceDesc() *grpc.ServiceDesc {
 // unwrapSessionGuarantee returns the KV method and request inside a call to the Guarantees service,
 // which adds session guarantees such as read-your-writes to KV requests. The call then gets the
 // same permissions, limits and metrics as the plain KV call. Other calls are returned unchanged.
-func unwrapGuaranteed(method string, req any) (string, any) {
+func unwrapSessionGuarantee(method string, req any) (string, any) {
 	wrapper, _ := req.(*pb.GuaranteedRequest)
 	switch r := wrapper.GetRequest().(type) {
 	case *pb.GuaranteedRequest_Get:

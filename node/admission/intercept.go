@@ -17,7 +17,7 @@ func (g *Gate) UnaryInterceptor(
 	if err := g.checkClusterID(ctx); err != nil {
 		return nil, err
 	}
-	method, admitted := unwrapGuaranteed(info.FullMethod, req)
+	method, admitted := unwrapSessionGuarantee(info.FullMethod, req)
 	ctx, done, err := g.Enter(ctx, method, admitted)
 	if err != nil {
 		return nil, err

@@ -30,7 +30,7 @@ type refusalBudget struct {
 }
 
 // allow reports whether another refused call by user may be logged, and counts it if so.
-func (b *refusalBudget) take(user string, now time.Time) bool {
+func (b *refusalBudget) allow(user string, now time.Time) bool {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	if b.byUser == nil || now.Sub(b.windowStart).Abs() >= denialLogInterval {
@@ -50,7 +50,7 @@ func (g *Gate) auditRefusal(ctx context.Context, method string, req any, cause e
 	if strings.HasPrefix(method, "/"+pb.KV_ServiceDesc.ServiceName+"/") ||
 		strings.HasPrefix(method, "/"+pb.Transactions_ServiceDesc.ServiceName+"/") ||
 		method == pb.Indexes_QueryIndex_FullMethodName ||
-		!g.refusals.take(CallerName(ctx), g.opts.Now()) {
+		!g.refusalLogLimiter.allow(CallerName(ctx), g.opts.Now()) {
 		return
 	}
 	outcome := pb.Reason_REASON_FORBIDDEN

@@ -11,7 +11,7 @@ import (
 // uses to find its peers.
 func (v *View) StoredGossipAddrs() []string {
 	var out []string
-	snap := v.state.Snapshot()
+	snap := v.meta.Snapshot()
 	for id, a := range snap.Nodes {
 		if id != v.self && a.GossipAddr != "" && !snap.Departed[id].HandedOffOrDead {
 			out = append(out, a.GossipAddr)
@@ -24,7 +24,7 @@ func (v *View) StoredGossipAddrs() []string {
 // member's name but a different ID, unless that node is the member's designated replacement. It
 // runs under memberlist's lock, so it must only read state.
 func (v *View) ValidatePeer(meta *pb.GossipMeta) error {
-	snap := v.state.Snapshot()
+	snap := v.meta.Snapshot()
 	if id := meta.GetClusterId(); snap.Bootstrapped() && len(id) > 0 && string(id) != string(snap.ClusterID[:]) {
 		return fmt.Errorf("the node belongs to a different cluster with the same name (id %x)", id)
 	}

@@ -43,7 +43,7 @@ func (v *View) Reachable(id ring.NodeID) bool {
 	if v.detector.State(id) != membership.Alive {
 		return false
 	}
-	if v.state.Snapshot().IsMember(id) {
+	if v.meta.Snapshot().IsMember(id) {
 		return true
 	}
 	_, unready := v.peerReadiness.notReadySince(id)
@@ -54,7 +54,7 @@ func (v *View) Reachable(id ring.NodeID) bool {
 // LivePeers yields the other members that are alive. Liveness is checked as iteration proceeds.
 func (v *View) LivePeers() iter.Seq[ring.NodeID] {
 	return func(yield func(ring.NodeID) bool) {
-		for _, m := range v.state.Snapshot().Members() {
+		for _, m := range v.meta.Snapshot().Members() {
 			if m.ID != v.self && v.detector.State(m.ID) == membership.Alive && !yield(m.ID) {
 				return
 			}

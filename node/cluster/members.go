@@ -23,7 +23,7 @@ func (v *View) LiveRank(e *ring.Epoch) int {
 
 // IsFirstLiveMember reports whether this node is the first live member of the current ring layout.
 func (v *View) IsFirstLiveMember() bool {
-	snap := v.state.Snapshot()
+	snap := v.meta.Snapshot()
 	return snap.Bootstrapped() && v.LiveRank(snap.Epoch) == 0
 }
 

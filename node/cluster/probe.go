@@ -39,7 +39,7 @@ func (v *View) ProbeJoinersLoop(ctx context.Context, p Prober) {
 		for _, peer := range v.gossip.Nodes() {
 			_, connected := v.connectedJoiners.Load(peer.ID)
 			if !connected && peer.ID != v.self && peer.State == membership.Alive &&
-				peer.Meta.GetReady() && !v.state.Snapshot().IsMember(peer.ID) &&
+				peer.Meta.GetReady() && !v.meta.Snapshot().IsMember(peer.ID) &&
 				p.Probe(ctx, peer.ID) {
 				v.connectedJoiners.Store(peer.ID, nil)
 			}

@@ -28,7 +28,7 @@ type ServingStatusOptions struct {
 // shutdown.
 type ServingStatus struct {
 	store      *storage.Store
-	state      *metadata.Manager
+	meta       *metadata.Manager
 	clockGuard *clockguard.Guard
 	skew       *clockguard.SkewTracker
 	stopping   context.Context
@@ -49,7 +49,7 @@ type ServingStatus struct {
 // NewServingStatus returns the status of a node that is starting.
 func NewServingStatus(o ServingStatusOptions) *ServingStatus {
 	s := &ServingStatus{
-		store: o.Store, state: o.State, clockGuard: o.ClockGuard, skew: o.Skew, stopping: o.Stopping,
+		store: o.Store, meta: o.State, clockGuard: o.ClockGuard, skew: o.Skew, stopping: o.Stopping,
 		autoJoin: o.AutoJoin, ready: make(chan struct{}),
 	}
 	s.SetNotServing("starting")
@@ -75,7 +75,7 @@ func (s *ServingStatus) NotServingPeersReason() string {
 		return err.Error()
 	}
 	if phase := s.notServingReason.Load(); phase != nil {
-		if reason := s.state.BootstrapStatus(); reason != "" {
+		if reason := s.meta.BootstrapStatus(); reason != "" {
 			return reason
 		}
 		return *phase
@@ -141,11 +141,11 @@ func (s *ServingStatus) CheckClock(ctx context.Context) error {
 
 // GossipMeta returns the metadata that this node publishes through gossip.
 func (s *ServingStatus) GossipMeta() *pb.GossipMeta {
-	snap := s.state.Snapshot()
+	snap := s.meta.Snapshot()
 	ready := s.NotServingPeersReason() == ""
 	s.gossipedReady.Store(ready)
 	meta := &pb.GossipMeta{
-		Attributes: s.state.Self().Proto(), Document: s.state.Fingerprint(), Ready: ready, AutoJoin: s.autoJoin,
+		Attributes: s.meta.Self().Proto(), Document: s.meta.Fingerprint(), Ready: ready, AutoJoin: s.autoJoin,
 		StorageFailed: !ready && s.store.Err() != nil,
 	}
 	if snap.Bootstrapped() {

@@ -14,8 +14,8 @@ const storageFailureRetention = time.Hour
 // before its metrics can be scraped, so its peers report the failure instead, as does the node
 // itself after a restart.
 type storageFailures struct {
-	mu sync.Mutex
-	at map[ring.NodeID]time.Duration // time of each node's failure, from Options.MonotonicNow
+	mu       sync.Mutex
+	failedAt map[ring.NodeID]time.Duration // time of each node's failure, from Options.MonotonicNow
 }
 
 // RecordStorageFailure records that node id, which may be this node, stopped after a storage
@@ -24,7 +24,7 @@ func (v *View) RecordStorageFailure(id ring.NodeID, age time.Duration) {
 	f := &v.storageFailures
 	f.mu.Lock()
 	defer f.mu.Unlock()
-	f.at[id] = v.monotonicNow() - age
+	f.failedAt[id] = v.monotonicNow() - age
 }
 
 // StorageFailures returns the age of each storage failure of the last hour, by node name.
@@ -32,10 +32,10 @@ func (v *View) StorageFailures() map[string]time.Duration {
 	f, ages := &v.storageFailures, map[string]time.Duration{}
 	f.mu.Lock()
 	defer f.mu.Unlock()
-	for id, at := range f.at {
+	for id, at := range f.failedAt {
 		name, age := v.Name(id), v.monotonicNow()-at
 		if age > storageFailureRetention {
-			delete(f.at, id)
+			delete(f.failedAt, id)
 		} else if other, found := ages[name]; !found || age < other { // a replacement can reuse a name
 			ages[name] = age
 		}

@@ -32,7 +32,7 @@ type Options struct {
 // do not block.
 type View struct {
 	self         ring.NodeID
-	state        *metadata.Manager
+	meta         *metadata.Manager
 	gossip       *membership.Table
 	detector     *membership.Detector
 	hedge        config.Hedge
@@ -49,10 +49,10 @@ type View struct {
 // NewView returns a view that reads from the sources in o.
 func NewView(o Options) *View {
 	return &View{
-		self: o.Self, state: o.State, gossip: o.Gossip, detector: o.Detector, hedge: o.Hedge,
+		self: o.Self, meta: o.State, gossip: o.Gossip, detector: o.Detector, hedge: o.Hedge,
 		monotonicNow:  o.MonotonicNow,
 		peerReadiness: peerReadiness{verifyCh: make(chan struct{}, 1)}, probeJoinersCh: make(chan struct{}, 1),
-		storageFailures: storageFailures{at: make(map[ring.NodeID]time.Duration)},
+		storageFailures: storageFailures{failedAt: make(map[ring.NodeID]time.Duration)},
 	}
 }
 
@@ -64,11 +64,11 @@ func (v *View) Self() ring.NodeID { return v.self }
 func (v *View) MonotonicNow() time.Duration { return v.monotonicNow() }
 
 // Snapshot returns the current cluster metadata.
-func (v *View) Snapshot() *metadata.Snapshot { return v.state.Snapshot() }
+func (v *View) Snapshot() *metadata.Snapshot { return v.meta.Snapshot() }
 
 // Epoch returns the current ring epoch, or nil if the node has not joined a cluster. It is never
 // nil for a request that has passed admission control.
-func (v *View) Epoch() *ring.Epoch { return v.state.Epoch() }
+func (v *View) Epoch() *ring.Epoch { return v.meta.Epoch() }
 
 // Node returns the gossip state of a peer and whether the peer is known.
 func (v *View) Node(id ring.NodeID) (membership.Node, bool) { return v.gossip.Node(id) }
@@ -78,7 +78,7 @@ func (v *View) Nodes() []membership.Node { return v.gossip.Nodes() }
 
 // ClusterID returns the ID of the node's cluster, if it has joined one.
 func (v *View) ClusterID() (id [16]byte, known bool) {
-	snap := v.state.Snapshot()
+	snap := v.meta.Snapshot()
 	return snap.ClusterID, snap.Bootstrapped()
 }
 
@@ -90,7 +90,7 @@ func (v *View) Attributes(id ring.NodeID) metadata.NodeAttributes {
 			return metadata.NodeAttributesFromProto(seen.Meta.GetAttributes())
 		}
 	}
-	a := v.state.Snapshot().Nodes[id]
+	a := v.meta.Snapshot().Nodes[id]
 	if a.ID.IsZero() {
 		a.ID = id
 		if seen, ok := v.gossip.Node(id); ok {
@@ -105,7 +105,7 @@ func (v *View) Name(id ring.NodeID) string {
 	if name := v.Attributes(id).Name; name != "" {
 		return name
 	}
-	return cmp.Or(v.state.Snapshot().Departed[id].Name, id.String())
+	return cmp.Or(v.meta.Snapshot().Departed[id].Name, id.String())
 }
 
 // Zone returns the zone of a node.
@@ -119,7 +119,7 @@ func (v *View) PeerAddr(id ring.NodeID) (string, bool) {
 
 // KeyToken returns the ring token of a partition key, or 0 if the bucket is unknown.
 func (v *View) KeyToken(bucket string, partitionKey []byte) uint64 {
-	b, known := v.state.Snapshot().Bucket(bucket)
+	b, known := v.meta.Snapshot().Bucket(bucket)
 	if !known {
 		return 0
 	}

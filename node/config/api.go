@@ -12,10 +12,10 @@ func (c Config) checkAPI() error {
 	errs := []error{
 		require(c.APIAddr != "" || len(c.APIHosts) == 0, "api-hosts: requires --api-addr"),
 		require(c.APIAddr != "" || len(c.APICORSOrigins) == 0, "api-cors-origins: requires --api-addr"),
-		wrapSetting("api-cors-origins", CheckOrigins(c.APICORSOrigins)),
+		settingError("api-cors-origins", CheckOrigins(c.APICORSOrigins)),
 	}
 	for _, host := range c.APIHosts {
-		errs = append(errs, wrapSetting("api-hosts", checkHostName(host)))
+		errs = append(errs, settingError("api-hosts", checkHostName(host)))
 	}
 	return errors.Join(errs...)
 }

@@ -64,7 +64,7 @@ func (c Config) SizeCaches(gcPercent int, log *slog.Logger) (Config, error) {
 	}
 	log.Info("sized caches automatically",
 		"cache_bytes", sized.CacheBytes.String(), "item_cache_bytes", sized.ItemCacheBytes.String(),
-		"auto", c.autoKeys(), "memory", floorMiB(Bytes(memory.Bytes)).String(), "source", memory.Source,
+		"auto", c.autoSizedSettings(), "memory", floorMiB(Bytes(memory.Bytes)).String(), "source", memory.Source,
 		"gc_percent", gcPercent)
 	return sized, nil
 }
@@ -85,7 +85,7 @@ func availableMemory() sysmem.Limit {
 // fitCaches subtracts any explicit cache size from cacheBudget, and divides the rest equally among
 // the caches that are set to AutoSize. It performs no I/O.
 func (c Config) fitCaches(memory sysmem.Limit, gcPercent int) (Config, error) {
-	keys := c.autoKeys()
+	keys := c.autoSizedSettings()
 	if memory.Bytes == 0 {
 		return c, errors.New(keys + ": auto is not available because the amount of memory cannot be " +
 			"determined on this system: set a size such as 256MiB, or set GOMEMLIMIT")
@@ -128,7 +128,7 @@ func (c Config) cacheBudget(memory Bytes, gcPercent int) Bytes {
 }
 
 // autoSizedSettings lists the settings whose value is AutoSize.
-func (c Config) autoKeys() string {
+func (c Config) autoSizedSettings() string {
 	var keys []string
 	if c.CacheBytes == AutoSize {
 		keys = append(keys, "cache-bytes")

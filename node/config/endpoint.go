@@ -20,5 +20,5 @@ func (c Config) TraceAddr() (addr string, tls bool, err error) {
 
 func (c Config) checkTraces() error {
 	_, _, err := c.TraceAddr()
-	return wrapSetting("trace-endpoint", err)
+	return settingError("trace-endpoint", err)
 }

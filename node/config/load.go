@@ -54,13 +54,13 @@ func Load(flags *pflag.FlagSet, environ []string, path string) (Config, error) {
 	}
 	layers := []settingSource{}
 	if path != "" {
-		l, err := fileLayer(path)
+		l, err := fileSource(path)
 		if err != nil {
 			return Config{}, err
 		}
 		layers = append(layers, l)
 	}
-	layers = append(layers, envLayer(environ), flagLayer(flags))
+	layers = append(layers, envSource(environ), flagSource(flags))
 
 	var errs []error
 	for _, l := range layers {
@@ -136,7 +136,7 @@ func (e *UnknownKeyError) Error() string {
 	return msg
 }
 
-func fileLayer(path string) (settingSource, error) {
+func fileSource(path string) (settingSource, error) {
 	info, err := os.Stat(path)
 	if err != nil {
 		return settingSource{}, fmt.Errorf("failed to read configuration file: %w", err)
@@ -171,7 +171,7 @@ func (l settingSource) flatten(prefix string, tree map[string]any) {
 	}
 }
 
-func envLayer(environ []string) settingSource {
+func envSource(environ []string) settingSource {
 	l := settingSource{values: make(map[string]any), formatKey: envName}
 	for _, pair := range environ {
 		name, v, _ := strings.Cut(pair, "=")
@@ -184,7 +184,7 @@ func envLayer(environ []string) settingSource {
 }
 
 // flagSource collects the flags that were set. They have been parsed, so their text forms are valid.
-func flagLayer(flags *pflag.FlagSet) settingSource {
+func flagSource(flags *pflag.FlagSet) settingSource {
 	l := settingSource{values: make(map[string]any), formatKey: func(key string) string { return "--" + key }}
 	if flags == nil {
 		return l

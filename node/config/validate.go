@@ -36,7 +36,7 @@ func (c Config) Validate() error {
 }
 
 // settingError prefixes a non-nil error with the key of a setting.
-func wrapSetting(key string, err error) error {
+func settingError(key string, err error) error {
 	if err == nil {
 		return nil
 	}
@@ -64,8 +64,8 @@ func checkCacheSize(key string, size, lo, hi Bytes) error {
 
 func (c Config) checkNames() error {
 	return errors.Join(
-		wrapSetting("name", checkName(c.Name)), wrapSetting("cluster", checkName(c.Cluster)),
-		wrapSetting("zone", checkZone(c.Zone)),
+		settingError("name", checkName(c.Name)), settingError("cluster", checkName(c.Cluster)),
+		settingError("zone", checkZone(c.Zone)),
 		require(c.Dir != "", "dir: must not be empty"),
 		require(c.Archive == "" || c.ArchiveKey != "",
 			"archive-key: must be set when --archive is set; create a key file with starling backup init"),
@@ -151,16 +151,16 @@ func (c Config) checkAddresses() error {
 		taken[a.addr] = a.key
 	}
 	errs = append(errs,
-		wrapSetting("client-advertise", checkAdvertised(c.ClientAdvertise)),
-		wrapSetting("peer-advertise", checkAdvertised(c.PeerAdvertise)),
-		wrapSetting("gossip-advertise", checkAdvertised(c.GossipAdvertise)),
-		wrapSetting("http-advertise", checkAdvertised(c.HTTPAdvertise)),
-		wrapSetting("http-advertise", checkHostName(hostName(c.HTTPAdvertise))))
+		settingError("client-advertise", checkAdvertised(c.ClientAdvertise)),
+		settingError("peer-advertise", checkAdvertised(c.PeerAdvertise)),
+		settingError("gossip-advertise", checkAdvertised(c.GossipAdvertise)),
+		settingError("http-advertise", checkAdvertised(c.HTTPAdvertise)),
+		settingError("http-advertise", checkHostName(hostName(c.HTTPAdvertise))))
 	for _, name := range c.OwnHostNames() {
-		errs = append(errs, wrapSetting(name.Setting, checkHostName(name.Host)))
+		errs = append(errs, settingError(name.Setting, checkHostName(name.Host)))
 	}
 	for _, addr := range c.Join {
-		errs = append(errs, wrapSetting("join", checkDialAddress(addr)))
+		errs = append(errs, settingError("join", checkDialAddress(addr)))
 	}
 	return errors.Join(errs...)
 }

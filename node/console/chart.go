@@ -56,29 +56,29 @@ type series struct {
 }
 
 // axisUnit describes how to scale and format the values on a vertical axis.
-type unit struct {
+type axisUnit struct {
 	// prefixFactor is the factor between unit prefixes: 1000, or 1024 for bytes. The axis always
 	// extends to at least minAxisTop.
-	base, minTop float64
-	format       func(float64) string
+	prefixFactor, minAxisTop float64
+	format                   func(float64) string
 }
 
 var (
-	rateUnit    = unit{1000, 1, formatNumber}
-	coresUnit   = unit{1000, .1, formatNumber}
-	latencyUnit = unit{1000, float64(time.Millisecond), func(v float64) string {
+	rateUnit    = axisUnit{1000, 1, formatNumber}
+	coresUnit   = axisUnit{1000, .1, formatNumber}
+	latencyUnit = axisUnit{1000, float64(time.Millisecond), func(v float64) string {
 		return formatLatency(time.Duration(v))
 	}}
-	bytesUnit = unit{1024, 1 << 20, func(v float64) string {
+	bytesUnit = axisUnit{1024, 1 << 20, func(v float64) string {
 		return strings.Replace(humanize.Bytes(uint64(v)), ".0 ", " ", 1)
 	}}
 )
 
 // axisTop returns a round value that is at least peak, and whose half is also round.
-func (u unit) axisTop(peak float64) float64 {
-	peak, prefix := max(peak, u.minTop), 1.0
+func (u axisUnit) axisTop(peak float64) float64 {
+	peak, prefix := max(peak, u.minAxisTop), 1.0
 	for peak > 1000*prefix {
-		prefix *= u.base
+		prefix *= u.prefixFactor
 	}
 	decade := prefix * math.Pow(10, math.Floor(math.Log10(peak/prefix)))
 	for _, factor := range []float64{1, 2, 3, 4, 6, 8} {
@@ -106,7 +106,7 @@ func newCharts(a *client.Activity, tick time.Duration) []chart {
 	if len(a.Nodes)+len(a.Missing) > 1 {
 		diskLabel = "all replicas"
 	}
-	p := plot{a, tick}
+	p := chartBuilder{a, tick}
 	charts := []chart{
 		p.chart("Requests per second", rateUnit,
 			series{"first", "total", func(i interval) float64 { return i.RequestRate }},
@@ -139,13 +139,13 @@ func valueOrNaN[N uint64 | float64](n *N) float64 {
 }
 
 // chartBuilder builds charts from an activity report, which must have at least one interval.
-type plot struct {
+type chartBuilder struct {
 	*client.Activity
 	tick time.Duration // time between the labels of the time axis
 }
 
 // chart builds a chart with one line for each series.
-func (p plot) chart(title string, u unit, allSeries ...series) chart {
+func (p chartBuilder) chart(title string, u axisUnit, allSeries ...series) chart {
 	values, highest := make([][]float64, len(allSeries)), 0.0
 	for k, s := range allSeries {
 		for i := range p.Intervals {
@@ -159,12 +159,12 @@ func (p plot) chart(title string, u unit, allSeries ...series) chart {
 	}
 	top := u.axisTop(highest)
 	c := chart{
-		Title: title, XTicks: p.timeTicks(), Incomplete: p.incompletePath(), Rows: p.rows(u, values),
+		Title: title, XTicks: p.timeTicks(), Incomplete: p.incompletePath(), Rows: p.tableRows(u, values),
 		YTicks: []axisTick{{"0%", u.format(top)}, {"50%", u.format(top / 2)}, {"100%", "0"}},
 	}
 	last := len(p.Intervals) - 1
 	for k, s := range allSeries {
-		line := chartLine{Class: s.cssClass, Name: s.name, Latest: u.text(values[k][last]), Path: p.path(values[k], top)}
+		line := chartLine{Class: s.cssClass, Name: s.name, Latest: u.formatOrNoData(values[k][last]), Path: p.path(values[k], top)}
 		if v := peak(values[k]); !math.IsNaN(v) {
 			line.Peak = u.format(v)
 		}
@@ -174,7 +174,7 @@ func (p plot) chart(title string, u unit, allSeries ...series) chart {
 }
 
 // formatOrNoData formats v, or returns noData if v is NaN (unknown).
-func (u unit) text(v float64) string {
+func (u axisUnit) formatOrNoData(v float64) string {
 	if math.IsNaN(v) {
 		return noData
 	}
@@ -193,27 +193,27 @@ func peak(values []float64) float64 {
 }
 
 // bounds returns the times at the left and right edges.
-func (p plot) bounds() (start, end time.Time) {
+func (p chartBuilder) bounds() (start, end time.Time) {
 	return p.Intervals[0].End.Add(-p.Step), p.Intervals[len(p.Intervals)-1].End
 }
 
 // xFraction returns the horizontal position of t, from 0 (left edge) to 1 (right edge).
-func (p plot) x(t time.Time) float64 {
+func (p chartBuilder) xFraction(t time.Time) float64 {
 	start, end := p.bounds()
 	return float64(t.Sub(start)) / float64(end.Sub(start))
 }
 
-func (p plot) timeTicks() (ticks []axisTick) {
+func (p chartBuilder) timeTicks() (ticks []axisTick) {
 	start, end := p.bounds()
 	for t := start.Truncate(p.tick).Add(p.tick); !t.After(end); t = t.Add(p.tick) {
-		ticks = append(ticks, axisTick{strconv.FormatFloat(100*p.x(t), 'f', 1, 64) + "%", formatTime(t, "15:04")})
+		ticks = append(ticks, axisTick{strconv.FormatFloat(100*p.xFraction(t), 'f', 1, 64) + "%", formatTime(t, "15:04")})
 	}
 	return ticks
 }
 
 // path returns an SVG path with a gap at each unknown value. Each segment starts with a line of
 // length zero, so that an isolated value appears as a dot.
-func (p plot) path(values []float64, top float64) string {
+func (p chartBuilder) path(values []float64, top float64) string {
 	var path strings.Builder
 	for i, v := range values {
 		if math.IsNaN(v) {
@@ -223,19 +223,19 @@ func (p plot) path(values []float64, top float64) string {
 		if i == 0 || math.IsNaN(values[i-1]) {
 			format = "M%.0f %.0fh0"
 		}
-		fmt.Fprintf(&path, format, chartWidth*p.x(p.Intervals[i].End), chartHeight*(1-v/top))
+		fmt.Fprintf(&path, format, chartWidth*p.xFraction(p.Intervals[i].End), chartHeight*(1-v/top))
 	}
 	return path.String()
 }
 
 // incompletePath returns an SVG path that shades the intervals for which some node's data is
 // missing.
-func (p plot) incompletePath() string {
+func (p chartBuilder) incompletePath() string {
 	var path strings.Builder
 	from, _ := p.bounds()
 	for _, i := range p.Intervals {
 		if i.Partial || i.Nodes > 0 && i.Nodes < len(p.Nodes) {
-			left, right := chartWidth*p.x(from), chartWidth*p.x(i.End)
+			left, right := chartWidth*p.xFraction(from), chartWidth*p.xFraction(i.End)
 			fmt.Fprintf(&path, "M%.0f 0H%.0fV%dH%.0fz", left, right, chartHeight, left)
 		}
 		from = i.End
@@ -244,13 +244,13 @@ func (p plot) incompletePath() string {
 }
 
 // tableRows condenses a chart's values into at most maxChartRows rows for its data table.
-func (p plot) rows(u unit, values [][]float64) (rows []chartRow) {
+func (p chartBuilder) tableRows(u axisUnit, values [][]float64) (rows []chartRow) {
 	size := (len(p.Intervals) + maxChartRows - 1) / maxChartRows
 	for from := 0; from < len(p.Intervals); from += size {
 		to := min(from+size, len(p.Intervals))
 		row := chartRow{Time: formatTime(p.Intervals[to-1].End, time.TimeOnly)}
 		for _, line := range values {
-			row.Values = append(row.Values, u.text(peak(line[from:to])))
+			row.Values = append(row.Values, u.formatOrNoData(peak(line[from:to])))
 		}
 		rows = append(rows, row)
 	}

@@ -50,7 +50,7 @@ func TestChartsLeaveGapsForUnknownValues(t *testing.T) {
 
 func TestAxisTop(t *testing.T) {
 	for _, c := range []struct {
-		unit unit
+		unit axisUnit
 		peak float64
 		want string
 	}{

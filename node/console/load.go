@@ -60,7 +60,7 @@ func (c *console) clusterActivity(ctx context.Context, s *client.Status, span ch
 }
 
 // chartSection is the data of a page's load charts and their time range selector.
-type loadSection struct {
+type chartSection struct {
 	Title    string
 	Ranges   []chartRange
 	Selected string // the Name of the selected range
@@ -74,8 +74,8 @@ type loadSection struct {
 	Missing string
 }
 
-func newLoadSection(title string, a activityReport, span chartRange, s *client.Status) loadSection {
-	return loadSection{
+func newChartSection(title string, a activityReport, span chartRange, s *client.Status) chartSection {
+	return chartSection{
 		Title: title, Ranges: chartRanges, Selected: span.Name, Charts: newCharts(a.Activity, span.tick),
 		Step: formatDuration(a.Step), Cluster: len(a.Nodes)+len(a.Missing) > 1, Problem: a.Problem,
 		Missing: describeMissing(a.Missing, s),

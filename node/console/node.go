@@ -17,7 +17,7 @@ type nodePage struct {
 	nodeRow
 	Member  bool
 	Failing []failedCheck // the failing health checks that concern this node
-	Load    loadSection
+	Load    chartSection
 	Events  eventList
 	Details []labeledValue
 	Address []labeledValue
@@ -59,7 +59,7 @@ func (c *console) loadNodePage(r *http.Request) (pageLayout, string, error) {
 	a := newActivityReport(c.Cluster.Activity(r.Context(), client.ActivityScope{Node: n.Name, Range: span.length}))
 	body := nodePage{
 		nodeRow: newNodeRow(n, a.resources[n.ID], c.Now()), Member: n.Member, Address: nodeAddresses(n),
-		Load:   newLoadSection("Load", a, span, s),
+		Load:   newChartSection("Load", a, span, s),
 		Events: eventList{Events: nodeEvents(a.Events[:min(len(a.Events), maxListedEvents)]), Problem: a.Problem},
 	}
 	if len(a.Missing) > 0 {

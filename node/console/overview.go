@@ -26,7 +26,7 @@ type overviewPage struct {
 	Nodes   []nodeRow
 	More    int // the number of nodes that are not listed
 	Zones   []zoneRow
-	Load    loadSection
+	Load    chartSection
 	Events  eventList
 }
 
@@ -49,7 +49,7 @@ func (c *console) loadOverviewPage(r *http.Request) (pageLayout, string, error) 
 	span := selectedRange(r)
 	a := c.clusterActivity(r.Context(), s, span)
 	body := overviewPage{
-		Zones: zoneRows(s.Nodes), Load: newLoadSection("Cluster load", a, span, s),
+		Zones: zoneRows(s.Nodes), Load: newChartSection("Cluster load", a, span, s),
 		Events: c.clusterEvents(r.Context(), s, a, maxListedEvents),
 	}
 	if len(s.ClusterID) > 0 { // there are no statistics before bootstrap

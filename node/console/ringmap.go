@@ -16,7 +16,7 @@ const maxCells = 4096
 // The states that a partition's cell in a ringMap can show, from best to worst.
 const (
 	cellHealthy     = iota
-	cellMoving      // a rebalance is changing the owners
+	cellRebalancing // a rebalance is changing the owners
 	cellDegraded    // a minority of the owners is unavailable
 	cellUnavailable // at least half of the owners are unavailable
 	numCellStates
@@ -63,7 +63,7 @@ var cellShapes = [numCellStates]string{"h8v8h-8z", "m2 2h4v4h-4z", "m0 8h8l-4-8z
 func partitionState(e *ring.Epoch, p, group int, up func(client.NodeID) bool) int {
 	kind := cellHealthy
 	if e.Joint() && e.Moves(p, group) {
-		kind = cellMoving
+		kind = cellRebalancing
 	}
 	for _, owners := range [][]client.NodeID{e.Owners(p, group), e.NextOwners(p, group)} {
 		down := 0

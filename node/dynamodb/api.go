@@ -31,10 +31,10 @@ const (
 	// transferTimeout limits the time to receive a request body, and the time to send a response.
 	transferTimeout = 30 * time.Second
 	// maxMemoryWait limits how long a request waits to reserve memory.
-	memoryWait = 2 * time.Second
+	maxMemoryWait = 2 * time.Second
 	// maxUnreservedBytes is the most memory that a request body or a response may use without
 	// reserving it from one of the node's memory pools.
-	unreservedBytes = jsonCopies * nodehttp.SmallBodyBytes
+	maxUnreservedBytes = jsonCopies * nodehttp.SmallBodyBytes
 	// jsonCopies estimates how many copies of a JSON text are in memory while it is decoded or encoded.
 	jsonCopies = 4
 )
@@ -138,10 +138,10 @@ func (r *request) reserveResponse(ctx context.Context, size int) error {
 // reserve grows quota to size bytes of memory from pool, and waits up to maxMemoryWait if the pool
 // is full. Small sizes need no reservation.
 func (r *request) reserve(ctx context.Context, pool *inflight.MemoryPool, quota *inflight.Reservation, size int64) error {
-	if size <= unreservedBytes || quota.TryGrow(pool, size) {
+	if size <= maxUnreservedBytes || quota.TryGrow(pool, size) {
 		return nil
 	}
-	return r.node.ReserveMemory(ctx, pool, quota, size, memoryWait)
+	return r.node.ReserveMemory(ctx, pool, quota, size, maxMemoryWait)
 }
 
 func (r *request) send(status int, output any) {

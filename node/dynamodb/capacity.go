@@ -134,7 +134,7 @@ func (m *capacityMeter) add(t *tableInfo, ix *table.Index, units capacityUnits) 
 
 // singleTableCapacity returns the capacity consumed by a request that accesses only one table. It
 // returns nil if the request did not set ReturnConsumedCapacity to TOTAL or INDEXES.
-func (m *capacityMeter) single() *consumedCapacity {
+func (m *capacityMeter) singleTableCapacity() *consumedCapacity {
 	if len(m.tables) == 0 {
 		return nil
 	}

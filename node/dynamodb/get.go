@@ -132,5 +132,5 @@ func (r *request) getItem(ctx context.Context, in *getItemInput) (any, error) {
 	item, size, err := read.project(stored)
 	meter := in.newMeter()
 	meter.addRead(read.table, nil, size, in.ConsistentRead)
-	return getItemOutput{item, meter.single()}, err
+	return getItemOutput{item, meter.singleTableCapacity()}, err
 }

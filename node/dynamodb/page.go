@@ -137,7 +137,7 @@ func (p *page) parseStartKey() (err error) {
 	if p.startKey, err = p.table.KeyOf(p.in.ExclusiveStartKey); err != nil {
 		return invalidf("ExclusiveStartKey is invalid: %v", err)
 	}
-	if len(p.positionOf(p.in.ExclusiveStartKey)) != len(p.in.ExclusiveStartKey) {
+	if len(p.paginationKey(p.in.ExclusiveStartKey)) != len(p.in.ExclusiveStartKey) {
 		return invalidf("ExclusiveStartKey does not match the key schema")
 	}
 	return nil
@@ -145,7 +145,7 @@ func (p *page) parseStartKey() (err error) {
 
 // paginationKey returns the table and index key attributes of item. A response returns them as
 // LastEvaluatedKey, so that the next request can resume after item.
-func (p *page) positionOf(item attr.Item) attr.Item {
+func (p *page) paginationKey(item attr.Item) attr.Item {
 	position := p.table.Key.Extract(item)
 	if p.index != nil && p.index.Key.IsPresent(item) {
 		maps.Copy(position, p.index.Key.Extract(item))
@@ -195,13 +195,13 @@ func (p *page) fill(ctx context.Context, source nativePages, keyCondition *expr.
 			return nil, err
 		}
 		if !more || last != nil && time.Since(start) > maxPageTime {
-			p.out.LastEvaluatedKey = p.positionOf(last)
+			p.out.LastEvaluatedKey = p.paginationKey(last)
 			break
 		}
 	}
 	meter := p.in.newMeter()
 	meter.addRead(p.table, p.index, p.evaluatedBytes, p.in.ConsistentRead)
-	p.out.ConsumedCapacity = meter.single()
+	p.out.ConsumedCapacity = meter.singleTableCapacity()
 	return p.out, nil
 }
 

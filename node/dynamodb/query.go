@@ -36,7 +36,7 @@ func (r *request) query(ctx context.Context, in *queryInput) (any, error) {
 	case q.index == nil:
 		return q.fill(ctx, q.queryTable(ctx), q.keyCondition)
 	case in.ConsistentRead:
-		return q.fill(ctx, func(yield func(client.Page, error) bool) { yield(q.sortPartition(ctx)) }, nil)
+		return q.fill(ctx, func(yield func(client.Page, error) bool) { yield(q.readLocalIndexConsistently(ctx)) }, nil)
 	}
 	bounds := q.keys.indexRange()
 	bounds.Reverse = q.reverse
@@ -135,7 +135,7 @@ func (p *page) readIndex(ctx context.Context, bounds client.IndexRange) nativePa
 }
 
 // localIndexEntry is an item together with its sort key in a local secondary index.
-type localEntry struct {
+type localIndexEntry struct {
 	client.Item
 	indexKey []byte
 	size     int // the bytes that the item counts toward maxPageBytes
@@ -143,7 +143,7 @@ type localEntry struct {
 
 // compareEntries orders entries by index sort key and then by table sort key, as the bucket's index
 // does, in the direction of the query.
-func (q *queryPage) compareEntries(a, b localEntry) int {
+func (q *queryPage) compareEntries(a, b localIndexEntry) int {
 	if q.reverse {
 		a, b = b, a
 	}
@@ -154,8 +154,8 @@ func (q *queryPage) compareEntries(a, b localEntry) int {
 // bucket's index can miss an item that is being written, so this function instead reads all items
 // with the partition key and sorts them by index key. It keeps only the matches that fit on this
 // page.
-func (q *queryPage) sortPartition(ctx context.Context) (sorted client.Page, _ error) {
-	var entries []localEntry
+func (q *queryPage) readLocalIndexConsistently(ctx context.Context) (sorted client.Page, _ error) {
+	var entries []localIndexEntry
 	name, start := q.index.Key.Sort[0].Name, q.in.ExclusiveStartKey
 	collect := func(stored client.Item, item attr.Item) bool {
 		if !q.index.Contains(item) || !q.keyCondition.Matches(item) {
@@ -166,8 +166,8 @@ func (q *queryPage) sortPartition(ctx context.Context) (sorted client.Page, _ er
 		if item = q.fetchedAttributes(item); !q.fetchesWholeItems {
 			stored.Versions[0].Value = item.Encode()
 		}
-		e := localEntry{stored, item[name].KeyBytes(), item.Size()}
-		if start == nil || q.compareEntries(e, localEntry{client.Item{Key: q.startKey}, start[name].KeyBytes(), 0}) > 0 {
+		e := localIndexEntry{stored, item[name].KeyBytes(), item.Size()}
+		if start == nil || q.compareEntries(e, localIndexEntry{client.Item{Key: q.startKey}, start[name].KeyBytes(), 0}) > 0 {
 			entries = append(entries, e)
 		}
 		return true
@@ -188,7 +188,7 @@ func (q *queryPage) sortPartition(ctx context.Context) (sorted client.Page, _ er
 }
 
 // firstPageOf sorts entries and drops those that do not fit on one page.
-func (q *queryPage) firstPageOf(entries []localEntry) []localEntry {
+func (q *queryPage) firstPageOf(entries []localIndexEntry) []localIndexEntry {
 	slices.SortFunc(entries, q.compareEntries)
 	size := 0
 	for i, e := range entries {

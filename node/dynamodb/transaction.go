@@ -58,7 +58,7 @@ func itemRefs[T interface{ ref() client.ItemRef }](targets []T) (refs []client.I
 	return refs
 }
 
-func (r *request) reserveSnapshot(ctx context.Context, snapshot []*client.Result) error {
+func (r *request) reserveSnapshotMemory(ctx context.Context, snapshot []*client.Result) error {
 	size := 0
 	for _, stored := range snapshot {
 		size += storedBytes(stored.Versions)
@@ -87,7 +87,7 @@ func (r *request) transactGetItems(ctx context.Context, in *transactGetItemsInpu
 	if err != nil {
 		return nil, transactionError(err, len(reads))
 	}
-	if err := r.reserveSnapshot(ctx, snapshot); err != nil {
+	if err := r.reserveSnapshotMemory(ctx, snapshot); err != nil {
 		return nil, err
 	}
 	meter, responses := in.newMeter(), make([]getItemOutput, len(reads))
@@ -179,7 +179,7 @@ func (r *request) transactWriteItems(ctx context.Context, in *transactWriteItems
 	}
 	changes := make([]itemChange, len(writes))
 	commit, err := tx.Update(ctx, itemRefs(writes), func(snapshot []*client.Result) ([]client.Action, error) {
-		if err := r.reserveSnapshot(ctx, snapshot); err != nil {
+		if err := r.reserveSnapshotMemory(ctx, snapshot); err != nil {
 			return nil, err
 		}
 		return planTransaction(writes, snapshot, changes)

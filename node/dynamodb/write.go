@@ -225,7 +225,7 @@ func (r *request) writeItem(ctx context.Context, in *singleWriteParams, spec wri
 	}
 	meter := in.newMeter()
 	meter.addWrite(w.table, change)
-	out := writeItemOutput{ConsumedCapacity: meter.single()}
+	out := writeItemOutput{ConsumedCapacity: meter.singleTableCapacity()}
 	switch returnValues {
 	case "ALL_OLD":
 		out.Attributes = change.before

@@ -47,9 +47,9 @@ type DataCheck struct {
 	// memberSinceWhenStreamed is the value that memberSince had when the node finished streaming
 	// its ranges. If the two pointers differ, streaming is not known to have finished since the
 	// node last joined.
-	streamedFor *time.Duration
-	cachedUntil time.Duration // when cachedErr expires, on the monotonic clock
-	cachedErr   error
+	memberSinceWhenStreamed *time.Duration
+	cachedUntil             time.Duration // when cachedErr expires, on the monotonic clock
+	cachedErr               error
 }
 
 // ErrDataMissing is wrapped by the errors of DataCheck.Check. Its message reveals no details.
@@ -73,22 +73,22 @@ func (d *DataCheck) Check() error {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	since, now := d.memberSince.Load(), d.cluster.MonotonicNow()
-	if since == nil || now-*since > maxSettleWait {
+	if since == nil || now-*since > maxCatchUpWait {
 		return nil
 	}
 	// If the node has left the ring and joined again, a cached success no longer applies.
-	if now >= d.cachedUntil || d.cachedErr == nil && since != d.streamedFor {
-		d.cachedErr, d.cachedUntil = d.checkReplicas(since), now+settleCacheTTL
+	if now >= d.cachedUntil || d.cachedErr == nil && since != d.memberSinceWhenStreamed {
+		d.cachedErr, d.cachedUntil = d.checkReplicas(since), now+checkCacheTTL
 	}
 	return d.cachedErr
 }
 
 func (d *DataCheck) checkReplicas(since *time.Duration) error {
-	if since != d.streamedFor {
+	if since != d.memberSinceWhenStreamed {
 		if n := d.replicas.MissingRequiredRanges(); n > 0 {
 			return fmt.Errorf("%w (token ranges left to stream: %d)", ErrDataMissing, n)
 		}
-		d.streamedFor = since
+		d.memberSinceWhenStreamed = since
 	}
 	if n := d.replicas.RebuildingPartitions(); n > 0 {
 		return fmt.Errorf("%w (partitions left to rebuild: %d)", ErrDataMissing, n)

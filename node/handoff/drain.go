@@ -31,7 +31,7 @@ type DrainCheck struct {
 	lastCheckTime time.Duration // when peers were last queried, on the monotonic clock
 	// cachedHints and cachedErr are the result of the last query for the members' pending hints.
 	// cachedUptime is how long this node had been running when that query began.
-	cached       *pb.HintsResponse
+	cachedHints  *pb.HintsResponse
 	cachedErr    error
 	cachedUptime time.Duration
 }
@@ -39,11 +39,11 @@ type DrainCheck struct {
 const (
 	// maxCatchUpWait is the time after which /readyz?settled always passes, so that an undeliverable
 	// hint or a stalled stream cannot block an upgrade forever.
-	maxSettleWait = 10 * time.Minute
+	maxCatchUpWait = 10 * time.Minute
 	// checkCacheTTL is how long the result of a readiness check is reused. Caching matters because
 	// anyone can trigger the check without authentication, and a query for hints contacts all
 	// nodes.
-	settleCacheTTL = time.Second
+	checkCacheTTL = time.Second
 )
 
 var (
@@ -59,7 +59,7 @@ func NewDrainCheck(view *cluster.View, hints HintLister, gate *admission.Gate) *
 // Check returns an error while other nodes may hold hints for writes that this node missed before
 // it started.
 func (s *DrainCheck) Check(ctx context.Context) error {
-	if s.view.MonotonicNow()-s.startTime > maxSettleWait {
+	if s.view.MonotonicNow()-s.startTime > maxCatchUpWait {
 		return nil
 	}
 	resp, uptime, err := s.query(ctx)
@@ -96,13 +96,13 @@ func (s *DrainCheck) CheckConnected(ctx context.Context) error {
 func (s *DrainCheck) query(ctx context.Context) (_ *pb.HintsResponse, uptime time.Duration, _ error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if now := s.view.MonotonicNow(); s.lastCheckTime == 0 || now-s.lastCheckTime >= settleCacheTTL {
+	if now := s.view.MonotonicNow(); s.lastCheckTime == 0 || now-s.lastCheckTime >= checkCacheTTL {
 		// The result is cached for other callers, so this caller's cancellation must not abort the
 		// query. The query has its own timeout.
-		s.cached, s.cachedErr = s.hints.Hints(context.WithoutCancel(ctx), &pb.HintsRequest{})
+		s.cachedHints, s.cachedErr = s.hints.Hints(context.WithoutCancel(ctx), &pb.HintsRequest{})
 		s.cachedUptime, s.lastCheckTime = now-s.startTime, s.view.MonotonicNow()
 	}
-	return s.cached, s.cachedUptime, s.cachedErr
+	return s.cachedHints, s.cachedUptime, s.cachedErr
 }
 
 // checkNoPendingHints returns an error if a peer holds hints for writes that this node missed

@@ -410,7 +410,7 @@ func FuzzParams(f *testing.F) {
 		h := http.Header{optionHeaders[int(headerIndex)%len(optionHeaders)]: {header}}
 		r := &request{api: &api{node: new(node.APIBackend)}, http: &http.Request{URL: u, Header: h}}
 		r.route = findRoute("PUT", splitPath(u))
-		if r.parseParams(splitPath(u)) == nil && r.addWriteCondition() == nil && !r.values.Has("encoding") &&
+		if r.parseParams(splitPath(u)) == nil && r.addWriteCondition() == nil && !r.queryValues.Has("encoding") &&
 			string(r.key.Partition) != "k"+key {
 			t.Errorf("got key %q, want %q", r.key.Partition, "k"+key)
 		}

@@ -31,9 +31,9 @@ type putItemJSON struct {
 
 // batchResultJSON is the result for one item. Exactly one field is set.
 type batchResultJSON struct {
-	Item    *itemJSON    `json:"item,omitempty"`
-	Written *writtenJSON `json:"written,omitempty"`
-	Error   *problem     `json:"error,omitempty"`
+	Item    *itemJSON        `json:"item,omitempty"`
+	Written *writeResultJSON `json:"written,omitempty"`
+	Error   *problem         `json:"error,omitempty"`
 }
 
 // readBatch decodes the items of a batch request and converts them with parse.
@@ -83,7 +83,7 @@ func (r *request) batchPut(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	return r.sendBatch(mapSlice(r.client.BatchPut(ctx, r.bucket, items, r.opts...), r.writeResult))
+	return r.sendBatch(mapSlice(r.client.BatchPut(ctx, r.bucket, items, r.opts...), r.batchWriteResult))
 }
 
 func (r *request) batchDelete(ctx context.Context) error {
@@ -91,7 +91,7 @@ func (r *request) batchDelete(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	return r.sendBatch(mapSlice(r.client.BatchDelete(ctx, r.bucket, keys, r.opts...), r.writeResult))
+	return r.sendBatch(mapSlice(r.client.BatchDelete(ctx, r.bucket, keys, r.opts...), r.batchWriteResult))
 }
 
 func (r *request) parsePutItem(in *putItemJSON) (item client.PutItem, err error) {
@@ -124,11 +124,11 @@ func (r *request) parsePutItem(in *putItemJSON) (item client.PutItem, err error)
 }
 
 // batchWriteResult converts the outcome of one put or delete in a batch to JSON.
-func (r *request) writeResult(o client.PutOutcome) batchResultJSON {
+func (r *request) batchWriteResult(o client.PutOutcome) batchResultJSON {
 	if o.Err != nil {
 		return batchResultJSON{Error: r.problemFor(o.Err)}
 	}
-	return batchResultJSON{Written: newWrittenJSON(o.Written)}
+	return batchResultJSON{Written: newWriteResultJSON(o.Written)}
 }
 
 // sendBatch sends the results of a batch. If all items were rejected with the same client error, such

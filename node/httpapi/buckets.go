@@ -128,7 +128,7 @@ func (r *request) alterBucket(ctx context.Context) error {
 // accident: a client or proxy that normalizes paths can turn "DELETE /v1/buckets/b/items/..", which
 // deletes the key "..", into this request.
 func (r *request) dropBucket(ctx context.Context) error {
-	if r.values.Get("confirm") != r.bucket {
+	if r.queryValues.Get("confirm") != r.bucket {
 		return invalidf("dropping a bucket deletes all its items: repeat the bucket's name in the confirm parameter")
 	}
 	if err := r.client.DropBucket(ctx, r.bucket); err != nil {

@@ -33,7 +33,7 @@ func (r *request) getCounter(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	r.setExplain(result.Explain)
+	r.setExplainHeader(result.Explain)
 	sum := json.Number("0")
 	if value, err := result.Value(); err == nil {
 		sum = json.Number(value)
@@ -51,7 +51,7 @@ func (r *request) addToCounter(ctx context.Context) error {
 		}
 		r.opts = append(r.opts, client.WithRequestID(id))
 	}
-	return r.sendWritten(r.client.Counter(r.bucket, r.key).Add(ctx, r.delta, r.opts...))
+	return r.sendWriteResult(r.client.Counter(r.bucket, r.key).Add(ctx, r.delta, r.opts...))
 }
 
 // putEntry writes an element of a set or a field of a map. Unlike putItem, it does not need to read
@@ -62,13 +62,13 @@ func (r *request) putEntry(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	return r.sendWritten(r.client.Put(ctx, r.bucket, r.key, value, r.opts...))
+	return r.sendWriteResult(r.client.Put(ctx, r.bucket, r.key, value, r.opts...))
 }
 
 // entryJSON is an element of a set, which has no value, or a field of a map.
 type entryJSON struct {
-	Name       text   `json:"name,omitzero"`
-	NameBase64 []byte `json:"name_base64,omitzero"`
+	Name       jsonText `json:"name,omitzero"`
+	NameBase64 []byte   `json:"name_base64,omitzero"`
 	valueJSON
 }
 
@@ -82,7 +82,7 @@ func (r *request) listEntries(ctx context.Context, listName string, withValues b
 	if err != nil {
 		return err
 	}
-	r.setExplain(page.Explain)
+	r.setExplainHeader(page.Explain)
 	return r.sendPage(listName, page.Resume, mapSlice(page.Items, func(item client.Item) (e entryJSON) {
 		e.Name, e.NameBase64 = textOrBinary(item.Key.Sort)
 		if withValues {

@@ -49,7 +49,7 @@ func (r *request) addWriteCondition() error {
 	match, noneMatch := r.http.Header["If-Match"], r.http.Header["If-None-Match"]
 	switch {
 	case match == nil && noneMatch == nil:
-	case match != nil && noneMatch != nil || r.context != nil:
+	case match != nil && noneMatch != nil || r.causalContext != nil:
 		return invalidf("a write can have only one of If-Match, If-None-Match and Starling-Context")
 	case noneMatch != nil && noneMatch[0] != "*":
 		return invalidf("invalid If-None-Match: must be * for a write")

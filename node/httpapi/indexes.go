@@ -40,7 +40,7 @@ func (r *request) dropIndex(ctx context.Context) error {
 
 func (r *request) queryIndex(ctx context.Context) (err error) {
 	q := client.IndexRange{
-		Equal: r.values["equal"], From: r.indexBound("from"), To: r.indexBound("to"), Prefix: string(r.page.Prefix),
+		Equal: r.queryValues["equal"], From: r.indexBound("from"), To: r.indexBound("to"), Prefix: string(r.page.Prefix),
 		Limit: r.page.Limit, Reverse: r.page.Reverse, Resume: r.page.Resume,
 	}
 	var page client.Page
@@ -54,8 +54,8 @@ func (r *request) queryIndex(ctx context.Context) (err error) {
 }
 
 func (r *request) indexBound(name string) *client.IndexBound {
-	if !r.values.Has(name) {
+	if !r.queryValues.Has(name) {
 		return nil
 	}
-	return &client.IndexBound{Value: r.values.Get(name)}
+	return &client.IndexBound{Value: r.queryValues.Get(name)}
 }

@@ -14,8 +14,8 @@ func (r *request) getItem(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	r.setContext(result.Context)
-	r.setExplain(result.Explain)
+	r.setCausalContextHeader(result.Context)
+	r.setExplainHeader(result.Explain)
 	if !result.Found() {
 		return newProblem(http.StatusNotFound, reasonNotFound, "the item has no value")
 	}
@@ -37,7 +37,7 @@ func (r *request) getItem(ctx context.Context) error {
 }
 
 func (r *request) putItem(ctx context.Context) error {
-	if r.keepSiblings && r.context != nil {
+	if r.keepSiblings && r.causalContext != nil {
 		return invalidf("siblings=keep cannot be combined with Starling-Context")
 	}
 	if err := r.addWriteCondition(); err != nil {
@@ -48,14 +48,14 @@ func (r *request) putItem(ctx context.Context) error {
 		return err
 	}
 	write := r.client.Set
-	if r.keepSiblings || r.context != nil {
+	if r.keepSiblings || r.causalContext != nil {
 		write = r.client.Put
 	}
 	written, err := write(ctx, r.bucket, r.key, value, r.opts...)
 	if err == nil {
 		r.setETag(written.Dot)
 	}
-	return r.sendWritten(written, err)
+	return r.sendWriteResult(written, err)
 }
 
 func (r *request) deleteItem(ctx context.Context) error {
@@ -64,10 +64,10 @@ func (r *request) deleteItem(ctx context.Context) error {
 	}
 	// An empty causal context covers no version, so nothing should be deleted. The Go client would
 	// treat it as having no context, and delete all versions.
-	if r.context != nil && r.context.IsZero() {
+	if r.causalContext != nil && r.causalContext.IsZero() {
 		return newProblem(http.StatusNotFound, reasonNotFound, "the context covers no version to delete")
 	}
-	return r.sendWritten(r.client.Delete(ctx, r.bucket, r.key, r.opts...))
+	return r.sendWriteResult(r.client.Delete(ctx, r.bucket, r.key, r.opts...))
 }
 
 // addToNumber atomically adds the delta parameter to an integer item in a linearizable bucket.
@@ -76,8 +76,8 @@ func (r *request) addToNumber(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	r.setExplain(added.Explain)
-	body := object{"written": newWrittenJSON(added.Written)}
+	r.setExplainHeader(added.Explain)
+	body := object{"written": newWriteResultJSON(added.Written)}
 	// A zero Dot means that the sum is unknown: the write was retried, and the item was overwritten
 	// or expired in between.
 	if added.Dot != (client.Dot{}) {

@@ -15,22 +15,22 @@ import (
 
 // jsonText is a byte slice that appears in JSON as a plain string. A nil jsonText is an absent
 // field.
-type text []byte
+type jsonText []byte
 
-func (t text) MarshalText() ([]byte, error) { return t, nil }
+func (t jsonText) MarshalText() ([]byte, error) { return t, nil }
 
-func (t *text) UnmarshalText(b []byte) error {
-	*t = append(text{}, b...)
+func (t *jsonText) UnmarshalText(b []byte) error {
+	*t = append(jsonText{}, b...)
 	return nil
 }
 
 // textOrBinary returns (b, nil) if b is text, and (nil, b) if it is binary. Control characters
 // count as binary, because JSON would use six bytes for each.
-func textOrBinary(b []byte) (text, []byte) {
+func textOrBinary(b []byte) (jsonText, []byte) {
 	isControl := func(c byte) bool { return c < ' ' && c != '\n' && c != '\r' && c != '\t' }
 	switch {
 	case len(b) == 0:
-		return text{}, nil
+		return jsonText{}, nil
 	case utf8.Valid(b) && !slices.ContainsFunc(b, isControl):
 		return b, nil
 	}
@@ -40,7 +40,7 @@ func textOrBinary(b []byte) (text, []byte) {
 // textOrBase64Field returns the content of a JSON field that has a _base64 variant. t holds the
 // field called name, and binary holds name_base64. The result is nil if neither is set. Setting
 // both is an error.
-func textOrBase64Field(name string, t text, binary []byte) ([]byte, error) {
+func textOrBase64Field(name string, t jsonText, binary []byte) ([]byte, error) {
 	switch {
 	case t == nil:
 		return binary, nil
@@ -51,10 +51,10 @@ func textOrBase64Field(name string, t text, binary []byte) ([]byte, error) {
 }
 
 type keyJSON struct {
-	Partition       text   `json:"partition_key,omitzero"`
-	PartitionBase64 []byte `json:"partition_key_base64,omitzero"`
-	Sort            text   `json:"sort_key,omitzero"`
-	SortBase64      []byte `json:"sort_key_base64,omitzero"`
+	Partition       jsonText `json:"partition_key,omitzero"`
+	PartitionBase64 []byte   `json:"partition_key_base64,omitzero"`
+	Sort            jsonText `json:"sort_key,omitzero"`
+	SortBase64      []byte   `json:"sort_key_base64,omitzero"`
 }
 
 func newKeyJSON(key client.Key) (k keyJSON) {
@@ -71,8 +71,8 @@ func (k *keyJSON) parse() (client.Key, error) {
 }
 
 type valueJSON struct {
-	Value       text   `json:"value,omitzero"`
-	ValueBase64 []byte `json:"value_base64,omitzero"`
+	Value       jsonText `json:"value,omitzero"`
+	ValueBase64 []byte   `json:"value_base64,omitzero"`
 }
 
 type versionJSON struct {
@@ -108,7 +108,7 @@ type itemJSON struct {
 func formatContext(c client.Context) string { return cmp.Or(c.String(), emptyContext) }
 
 // writeResultJSON is the response to a successful write; see [client.Written].
-type writtenJSON struct {
+type writeResultJSON struct {
 	Version      string           `json:"version,omitempty"`
 	Context      client.Context   `json:"context,omitzero"`
 	RequestID    client.RequestID `json:"request_id"`
@@ -119,8 +119,8 @@ type writtenJSON struct {
 	Repeated     bool             `json:"repeated,omitempty"` // the request was a retry of a completed write
 }
 
-func newWrittenJSON(w *client.Written) *writtenJSON {
-	return &writtenJSON{
+func newWriteResultJSON(w *client.Written) *writeResultJSON {
+	return &writeResultJSON{
 		Version: formatVersion(w.Dot), Context: w.Context, RequestID: w.RequestID, Acknowledged: w.Acknowledged,
 		Fallbacks: w.Fallbacks, VersionCount: w.Versions, Expires: w.Expires.UTC(), Repeated: w.Repeated,
 	}

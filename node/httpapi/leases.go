@@ -27,8 +27,8 @@ func (r *request) leaseOptions() []lease.Option {
 		// rejects as too short.
 		opts = append(opts, lease.TTL(max(r.ttl, 0)))
 	}
-	if r.values.Has("label") {
-		opts = append(opts, lease.Label(r.values.Get("label")))
+	if r.queryValues.Has("label") {
+		opts = append(opts, lease.Label(r.queryValues.Get("label")))
 	}
 	return opts
 }

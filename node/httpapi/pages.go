@@ -27,7 +27,7 @@ func (r *request) query(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	r.setExplain(page.Explain)
+	r.setExplainHeader(page.Explain)
 	return r.sendItems(page.Items, page.Resume)
 }
 

@@ -43,23 +43,23 @@ var optionHeaders = []string{
 
 // params holds the parsed path, query parameters and option headers of a request.
 type params struct {
-	values url.Values // the URL's query parameters, as text
-	bucket string
-	index  string // the name of a secondary index
-	key    client.Key
+	queryValues url.Values // the URL's query parameters, as text
+	bucket      string
+	index       string // the name of a secondary index
+	key         client.Key
 	// opts holds the options to pass to the client.
 	opts []client.CallOption
 
-	timeout      time.Duration
-	ttl          time.Duration
-	context      *client.Context  // from the Starling-Context header; nil if absent
-	requestID    client.RequestID // from the Idempotency-Key header
-	session      *client.Session  // from the Starling-Session header; nil if absent
-	keepSiblings bool             // a put adds a version instead of replacing the existing ones
-	page         client.Range     // bounds, limit and resume token of a query or scan
-	keysOnly     bool
-	delta        int64  // the amount to add to a counter or number
-	leaseToken   uint64 // the fencing token of the lease to renew or release
+	timeout       time.Duration
+	ttl           time.Duration
+	causalContext *client.Context  // from the Starling-Context header; nil if absent
+	requestID     client.RequestID // from the Idempotency-Key header
+	session       *client.Session  // from the Starling-Session header; nil if absent
+	keepSiblings  bool             // a put adds a version instead of replacing the existing ones
+	page          client.Range     // bounds, limit and resume token of a query or scan
+	keysOnly      bool
+	delta         int64  // the amount to add to a counter or number
+	leaseToken    uint64 // the fencing token of the lease to renew or release
 
 	idempotencyToken []byte
 }
@@ -70,10 +70,10 @@ func (r *request) parseParams(segments []string) (err error) {
 	if r.http.ContentLength != 0 && !slices.Contains(r.route.accepts, "body") && !r.hasEmptyChunkedBody() {
 		return invalidf("%s does not accept a request body", r.route.pattern)
 	}
-	if r.values, err = url.ParseQuery(r.http.URL.RawQuery); err != nil {
+	if r.queryValues, err = url.ParseQuery(r.http.URL.RawQuery); err != nil {
 		return invalidf("invalid query string: %v", err)
 	}
-	for name, values := range r.values {
+	for name, values := range r.queryValues {
 		if name == "body" || slices.Contains(optionHeaders, name) {
 			return invalidf("%s is not a query parameter", name)
 		}
@@ -94,7 +94,7 @@ func (r *request) parseParams(segments []string) (err error) {
 		}
 		text, err := url.PathUnescape(segments[i])
 		if err == nil {
-			err = r.set(name, text)
+			err = r.parseParam(name, text)
 		}
 		if err != nil {
 			return invalidf("invalid %s in the path: %v", name, err)
@@ -113,7 +113,7 @@ func (r *request) parseOption(name string, values []string) error {
 	if name == "Starling-Session" {
 		return r.resumeSession(values[0])
 	}
-	err := r.set(name, values[0])
+	err := r.parseParam(name, values[0])
 	if err == nil {
 		return nil
 	}
@@ -139,7 +139,7 @@ func (r *request) resumeSession(token string) (err error) {
 }
 
 // parseParam parses one path variable, query parameter or header into p.
-func (p *params) set(name, text string) (err error) {
+func (p *params) parseParam(name, text string) (err error) {
 	switch name {
 	case "{bucket}":
 		p.bucket, err = text, require(utf8.ValidString(text), "must be UTF-8")
@@ -217,7 +217,7 @@ func (p *params) parseCallOption(name, text string) (_ client.CallOption, err er
 		return client.WithFence(token), err
 	case "Starling-Context":
 		seen, err := parseContext(text)
-		p.context = &seen
+		p.causalContext = &seen
 		return client.WithContext(seen), err
 	case "Idempotency-Key":
 		p.requestID, err = parseRequestID(strings.Trim(text, `"`))
@@ -227,7 +227,7 @@ func (p *params) parseCallOption(name, text string) (_ client.CallOption, err er
 }
 
 func (p *params) decodeKey(text string) ([]byte, error) {
-	if !p.values.Has("encoding") {
+	if !p.queryValues.Has("encoding") {
 		return []byte(text), nil
 	}
 	return base64.RawURLEncoding.DecodeString(strings.TrimRight(text, "="))

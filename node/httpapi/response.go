@@ -45,24 +45,24 @@ func (r *request) sendJSON(status int, body any) error {
 }
 
 // sendWriteResult sends the result of a write, or returns its error.
-func (r *request) sendWritten(w *client.Written, err error) error {
+func (r *request) sendWriteResult(w *client.Written, err error) error {
 	if err != nil {
 		return err
 	}
 	if !w.Context.IsZero() {
-		r.setContext(w.Context)
+		r.setCausalContextHeader(w.Context)
 	}
-	r.setExplain(w.Explain)
-	return r.sendJSON(http.StatusOK, newWrittenJSON(w))
+	r.setExplainHeader(w.Explain)
+	return r.sendJSON(http.StatusOK, newWriteResultJSON(w))
 }
 
-func (r *request) setContext(c client.Context) {
+func (r *request) setCausalContextHeader(c client.Context) {
 	r.w.Header().Set("Starling-Context", formatContext(c))
 }
 
 // setExplainHeader puts the coordinator's trace x in a response header, unless x is nil. The trace cannot
 // go in the body, which may be a raw value.
-func (r *request) setExplain(x *client.Explain) {
+func (r *request) setExplainHeader(x *client.Explain) {
 	if x != nil {
 		trace, _ := json.Marshal(newExplainJSON(x)) // strings and integers always encode
 		r.w.Header().Set("Starling-Explain", string(trace))

@@ -33,13 +33,13 @@ type route struct {
 // Space-separated lists of query parameters and headers, for the accepts argument of newRoute. The
 // entry* lists apply to counters, set elements and map fields.
 const (
-	readParams   = " r strict timeout "
-	writeParams  = " w strict durability timeout "
-	keyParams    = " sort encoding "
-	pageParams   = " prefix limit page_token encoding "
-	rangeParams  = pageParams + " from to reverse "
-	etagHeaders  = " If-Match If-None-Match "
-	changeParams = keyParams + writeParams + etagHeaders +
+	readParams      = " r strict timeout "
+	writeParams     = " w strict durability timeout "
+	keyParams       = " sort encoding "
+	pageParams      = " prefix limit page_token encoding "
+	rangeParams     = pageParams + " from to reverse "
+	etagHeaders     = " If-Match If-None-Match "
+	itemWriteParams = keyParams + writeParams + etagHeaders +
 		" r fence explain Starling-Context Starling-Session Idempotency-Key "
 
 	entryReadParams  = readParams + " encoding explain Starling-Session "
@@ -51,8 +51,8 @@ const bucketPath = "/v1/buckets/{bucket}"
 var routes = []*route{
 	newRoute("GET", bucketPath+"/items/{key}", readRoute, (*request).getItem,
 		keyParams+readParams+etagHeaders+"explain Starling-Session"),
-	newRoute("PUT", bucketPath+"/items/{key}", writeRoute, (*request).putItem, changeParams+"ttl siblings body"),
-	newRoute("DELETE", bucketPath+"/items/{key}", writeRoute, (*request).deleteItem, changeParams),
+	newRoute("PUT", bucketPath+"/items/{key}", writeRoute, (*request).putItem, itemWriteParams+"ttl siblings body"),
+	newRoute("DELETE", bucketPath+"/items/{key}", writeRoute, (*request).deleteItem, itemWriteParams),
 	newRoute("POST", bucketPath+"/numbers/{key}", writeRoute, (*request).addToNumber,
 		keyParams+"delta ttl fence explain timeout Idempotency-Key"),
 

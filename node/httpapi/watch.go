@@ -60,7 +60,7 @@ func (r *request) watch(ctx context.Context) error {
 // the since parameter, because a browser's EventSource reconnects with its original URL.
 func (r *request) watchOptions() (o client.WatchOptions, err error) {
 	o.Prefix = r.page.Prefix
-	switch since := cmp.Or(r.http.Header.Get("Last-Event-Id"), r.values.Get("since")); since {
+	switch since := cmp.Or(r.http.Header.Get("Last-Event-Id"), r.queryValues.Get("since")); since {
 	case "":
 	case "beginning":
 		o.Beginning = true

@@ -36,7 +36,7 @@ type Manager struct {
 	opts Options
 	// numCandidates counts the items that queries have read because an index entry pointed to them.
 	// numStaleCandidates counts those that no longer matched the entry.
-	numCandidates, numStale atomic.Uint64
+	numCandidates, numStaleCandidates atomic.Uint64
 }
 
 // New returns a Manager, which builds no index until Run is called.
@@ -122,7 +122,7 @@ func (m *Manager) localProgress(bucket uint64) *pb.PeerReply {
 func (m *Manager) RecordCandidate(matched bool) {
 	m.numCandidates.Add(1)
 	if !matched {
-		m.numStale.Add(1)
+		m.numStaleCandidates.Add(1)
 	}
 }
 
@@ -130,6 +130,6 @@ func (m *Manager) RecordCandidate(matched bool) {
 func (m *Manager) Stats() telemetry.Indexes {
 	return telemetry.Indexes{
 		Building: int64(m.opts.Store.NumBuilding()), Repaired: m.opts.Store.NumRepaired(),
-		Candidates: m.numCandidates.Load(), StaleCandidates: m.numStale.Load(),
+		Candidates: m.numCandidates.Load(), StaleCandidates: m.numStaleCandidates.Load(),
 	}
 }

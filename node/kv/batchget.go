@@ -47,7 +47,7 @@ func (s *Service) BatchGet(ctx context.Context, req *pb.BatchGetRequest) (*pb.Ba
 		}
 	}
 	var remaining []int
-	for i, item := range s.getTogether(ctx, req) {
+	for i, item := range s.tryBatchedRead(ctx, req) {
 		if item == nil {
 			remaining = append(remaining, i)
 		} else {
@@ -82,7 +82,7 @@ func (s *Service) BatchGet(ctx context.Context, req *pb.BatchGetRequest) (*pb.Ba
 // tryBatchedRead reads the keys of req with Coordinator.GetBatch. It returns one entry per key, in
 // order. A nil entry means that the caller must read that key with Get. If any key is invalid, all
 // entries are nil.
-func (s *Service) getTogether(ctx context.Context, req *pb.BatchGetRequest) []*pb.GetResponse {
+func (s *Service) tryBatchedRead(ctx context.Context, req *pb.BatchGetRequest) []*pb.GetResponse {
 	keys, out := req.GetKeys(), make([]*pb.GetResponse, len(req.GetKeys()))
 	if len(keys) == 0 || req.GetOptions().GetExplain() {
 		return out

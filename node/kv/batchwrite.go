@@ -123,7 +123,7 @@ func (s *Service) newWriteBatch(ctx context.Context, bucket string, o *pb.WriteO
 	}
 	found, err := s.buckets.Bucket(ctx, bucket)
 	if err == nil && found.Policy != causal.Linear && found.Policy != causal.Counter {
-		b.common, _ = s.checkWriteOptions(found, o) // on error, common stays nil and each item reports the error
+		b.common, _ = s.newWriteFromOptions(found, o) // on error, common stays nil and each item reports the error
 	}
 	return b, nil
 }
@@ -273,7 +273,7 @@ func (b *writeBatch) retry(
 ) {
 	w := *b.common
 	w.key, w.Write, w.mayHaveApplied = attempted.Item, attempted.Write, true
-	id, token := w.RequestID[:], b.s.keys.Sealer().Seal(w.key, w.Context)
+	id, token := w.RequestID[:], b.s.sealerProvider.Sealer().Seal(w.key, w.Context)
 	if put := req.GetPut(); put != nil {
 		put.RequestId, put.Context = id, token
 	} else {

@@ -29,31 +29,31 @@ func NewGuarantees(s *Service) *Guarantees { return &Guarantees{s: s} }
 // write in the token. sessionTokenOf uses a type assertion instead of Context.Value, so that writes
 // without a token do not pay for a lookup. The handlers must therefore pass the context to
 // parseWrite without wrapping it.
-type tokenContext struct {
+type sessionTokenContext struct {
 	context.Context
 	token *sessiontoken.Token
 }
 
 // sessionTokenOf returns the session token of a sessionTokenContext, and nil for any other context.
 func sessionTokenOf(ctx context.Context) *sessiontoken.Token {
-	c, _ := ctx.(tokenContext)
+	c, _ := ctx.(sessionTokenContext)
 	return c.token
 }
 
 // Call executes a get, put, delete or increment, and returns its result with the updated session
 // token.
 func (g *Guarantees) Call(ctx context.Context, req *pb.GuaranteedRequest) (*pb.GuaranteedResponse, error) {
-	if !g.s.state.Snapshot().MembersSupport(metadata.FeatureSessionTokens) {
+	if !g.s.clusterMetadata.Snapshot().MembersSupport(metadata.FeatureSessionTokens) {
 		return nil, &rpcerr.Fault{
 			Code: codes.Unimplemented, Reason: pb.Reason_REASON_INVALID_ARGUMENT,
 			Message: "some nodes run a release without session guarantees: upgrade all nodes",
 		}
 	}
-	token, err := g.openToken(req.GetSessionToken())
+	token, err := g.openSessionToken(req.GetSessionToken())
 	if err != nil {
 		return nil, rpcerr.From(err)
 	}
-	resp, writeCtx := new(pb.GuaranteedResponse), tokenContext{ctx, token}
+	resp, writeCtx := new(pb.GuaranteedResponse), sessionTokenContext{ctx, token}
 	switch r := req.GetRequest().(type) {
 	case *pb.GuaranteedRequest_Get:
 		out := new(pb.GuaranteedResponse_Get)
@@ -84,10 +84,10 @@ func (g *Guarantees) Call(ctx context.Context, req *pb.GuaranteedRequest) (*pb.G
 // openSessionToken validates a session token and advances the clock to the token's latest
 // timestamp. This node's writes are then newer than every version that the session has observed.
 // Also, a value stays expired once the session has seen it expire.
-func (g *Guarantees) openToken(text string) (*sessiontoken.Token, error) {
+func (g *Guarantees) openSessionToken(text string) (*sessiontoken.Token, error) {
 	token, err := sessiontoken.Parse(text)
 	if err == nil {
-		err = token.Bind(g.s.state.Snapshot().ClusterID)
+		err = token.Bind(g.s.clusterMetadata.Snapshot().ClusterID)
 	}
 	if err != nil {
 		return nil, rpcerr.Invalid(pb.Reason_REASON_INVALID_SESSION, "%v; start a new session", err)
@@ -103,7 +103,7 @@ const unknownBucketAge = 24 * time.Hour
 
 // LowWatermark implements sessiontoken.Watermarks.
 func (g *Guarantees) LowWatermark(bucket uint64, position ring.Token) causal.HLC {
-	if b, ok := g.s.state.Snapshot().BucketByID(bucket); ok {
+	if b, ok := g.s.clusterMetadata.Snapshot().BucketByID(bucket); ok {
 		return g.s.replicas.LowWatermark(b.Group, position)
 	}
 	return causal.NewHLC(g.s.clock.WallTime().Add(-unknownBucketAge).UnixMilli(), 0)
@@ -156,11 +156,11 @@ func (g *Guarantees) coordinateForwarded(ctx context.Context, m *pb.GuaranteedFo
 	if err := g.s.gate.CheckServing(); err != nil {
 		return nil, err
 	}
-	token, err := g.openToken(m.GetSessionToken())
+	token, err := g.openSessionToken(m.GetSessionToken())
 	if err != nil {
 		return nil, err
 	}
-	reply, err := g.s.CoordinateForwarded(tokenContext{ctx, token}, m.GetWrite())
+	reply, err := g.s.CoordinateForwarded(sessionTokenContext{ctx, token}, m.GetWrite())
 	if err == nil {
 		reply.SessionToken = token.String()
 	}

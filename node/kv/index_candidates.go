@@ -19,8 +19,8 @@ import (
 // each candidate to confirm the match. It reads them in batches, and starts with a small batch
 // because the item sizes are still unknown.
 const (
-	firstCandidateBatch = 8
-	maxCandidateBatch   = 256
+	firstCandidateBatchSize = 8
+	maxCandidateBatchSize   = 256
 )
 
 const (
@@ -36,7 +36,7 @@ const (
 // fillPage fetches index entries and reads the items that they point to, until the response page is
 // complete. It returns the page token for the next page, or nil if there is none.
 func (q *indexQuery) fillPage(ctx context.Context) (token []byte, err error) {
-	q.batchSize = firstCandidateBatch
+	q.batchSize = firstCandidateBatchSize
 	req := coordinator.IndexRequest{Bucket: q.bucket.ID, Index: q.index.ID, Group: q.bucket.Group, Range: q.entryRange}
 	var last []byte // the last entry examined
 	for {
@@ -74,7 +74,7 @@ func (q *indexQuery) readCandidates(ctx context.Context, entries [][]byte) (exam
 		if examined += n; err != nil || n < batch || deadlineWithin(ctx, 8*time.Since(start)) {
 			return examined, err
 		}
-		q.batchSize = min(4*batch, maxCandidateBatch, 1+admission.LargeMessageBytes/q.maxItemBytes)
+		q.batchSize = min(4*batch, maxCandidateBatchSize, 1+admission.LargeMessageBytes/q.maxItemBytes)
 	}
 	return examined, nil
 }

@@ -111,18 +111,18 @@ func (s *Service) encodeContextToken(policy causal.Policy, item causal.ItemKey, 
 		// Counters need no causal context, but return a dummy one so that a client's
 		// read-modify-write fails: counters reject writes that have a context. Without it, the
 		// write would succeed as a plain put and cancel the increments made since the read.
-		return s.keys.Sealer().Seal(item, causal.AbsentContext())
+		return s.sealerProvider.Sealer().Seal(item, causal.AbsentContext())
 	}
 	if len(state.Versions) == 0 {
 		if policy != causal.Linear {
 			return nil
 		}
-		return s.keys.Sealer().Seal(item, causal.AbsentContext())
+		return s.sealerProvider.Sealer().Seal(item, causal.AbsentContext())
 	}
 	if policy.UsesVersionVectors() && s.canEvictRequestIDs() {
-		return s.keys.Sealer().Seal(item, state.BoundedContext())
+		return s.sealerProvider.Sealer().Seal(item, state.BoundedContext())
 	}
-	return s.keys.Sealer().Seal(item, state.Context())
+	return s.sealerProvider.Sealer().Seal(item, state.Context())
 }
 
 func dotProto(d causal.Dot) *pb.Dot { return &pb.Dot{Actor: uint64(d.Actor), Hlc: uint64(d.HLC)} }

@@ -365,7 +365,7 @@ func (s *scan) readPage(call *admission.Call, read coordinator.PageRequest) (coo
 	defer cancel()
 	start := time.Now()
 	page, err := s.kv.coordinator.Range(ctx, read)
-	if s.kv.state.Snapshot().IsBucketDropped(s.bucket.ID) { // its remaining pages would be empty
+	if s.kv.clusterMetadata.Snapshot().IsBucketDropped(s.bucket.ID) { // its remaining pages would be empty
 		err = &rpcerr.Fault{Code: codes.NotFound, Reason: pb.Reason_REASON_UNKNOWN_BUCKET,
 			Message: "bucket " + rpcerr.QuoteTruncated(s.bucket.Name) + " was dropped during the scan"}
 	}

@@ -26,10 +26,10 @@ func NewRegisters(s *Service) transaction.Registers { return registers{s} }
 // bucket looks up a bucket by ID. If the ID is unknown, it fetches the metadata of other nodes and
 // looks again.
 func (r registers) bucket(ctx context.Context, id uint64) (*metadata.Bucket, error) {
-	b, ok := r.s.state.Snapshot().BucketByID(id)
+	b, ok := r.s.clusterMetadata.Snapshot().BucketByID(id)
 	if !ok {
 		r.s.buckets.RefreshCoalesced(ctx)
-		b, ok = r.s.state.Snapshot().BucketByID(id)
+		b, ok = r.s.clusterMetadata.Snapshot().BucketByID(id)
 	}
 	if !ok || b.Policy != causal.Linear {
 		return nil, rpcerr.NotReady("node %s knows no linearizable bucket with the ID %x", r.s.cfg.Name, id)
@@ -38,10 +38,10 @@ func (r registers) bucket(ctx context.Context, id uint64) (*metadata.Bucket, err
 }
 
 func (r registers) RecordBucket(ctx context.Context) (uint64, error) {
-	b, ok := r.s.state.Snapshot().TransactionRecords()
+	b, ok := r.s.clusterMetadata.Snapshot().TransactionRecords()
 	if !ok {
 		r.s.buckets.RefreshCoalesced(ctx)
-		b, ok = r.s.state.Snapshot().TransactionRecords()
+		b, ok = r.s.clusterMetadata.Snapshot().TransactionRecords()
 	}
 	if !ok {
 		return 0, rpcerr.NotReady("node %s does not know the bucket of transaction records yet", r.s.cfg.Name)
@@ -65,7 +65,7 @@ func (r registers) Change(
 	if err != nil {
 		return none, err
 	}
-	f := &stepForwarder{forwarder: forwarder(r), request: coordinator.ChangeRequest{Item: item, Group: b.Group, Change: change}}
+	f := &transactionStepForwarder{forwarder: forwarder(r), request: coordinator.ChangeRequest{Item: item, Group: b.Group, Change: change}}
 	local, err := workers.Await(func(done func(coordinator.ChangeResult, error)) {
 		r.s.coordinator.DispatchChange(ctx, f.request, b.N, f, done)
 	})
@@ -83,15 +83,15 @@ func (r registers) Change(
 
 // transactionStepForwarder implements coordinator.Forwarder for one of a transaction's internal
 // writes: locking an item, unlocking it, or updating the transaction record.
-type stepForwarder struct {
+type transactionStepForwarder struct {
 	forwarder
 	request coordinator.ChangeRequest
 	reply   *pb.TransactionStepReply // set when Forward succeeds
 }
 
-func (f *stepForwarder) Forward(ctx context.Context, to ring.NodeID, timeout time.Duration, isRetry bool) error {
+func (f *transactionStepForwarder) Forward(ctx context.Context, to ring.NodeID, timeout time.Duration, isRetry bool) error {
 	f.request.IsRetry = isRetry
-	step := &pb.Forward_TransactionStep{TransactionStep: encodeStep(&f.request)}
+	step := &pb.Forward_TransactionStep{TransactionStep: encodeTransactionStep(&f.request)}
 	reply, err := f.s.forward(ctx, to, &pb.Forward{Request: step}, timeout)
 	if err != nil {
 		return err
@@ -111,7 +111,7 @@ func (r registers) coordinateForwarded(
 	if err != nil {
 		return nil, err
 	}
-	req, err := decodeStep(b, m)
+	req, err := decodeTransactionStep(b, m)
 	if err == nil {
 		err = reserve(req.Item, req.Group)
 	}
@@ -126,10 +126,10 @@ func (r registers) coordinateForwarded(
 	return &pb.ForwardReply{Response: &pb.ForwardReply_TransactionStep{TransactionStep: reply}}, err
 }
 
-func encodeStep(r *coordinator.ChangeRequest) *pb.TransactionStep {
+func encodeTransactionStep(r *coordinator.ChangeRequest) *pb.TransactionStep {
 	m := &pb.TransactionStep{
 		Item: replica.ItemAddress(r.Item), Again: r.IsRetry,
-		Kind: uint32(r.Step.Kind), Record: r.Step.Record[:], Attempt: r.Step.Attempt[:],
+		Kind: uint32(r.TxnStep.Kind), Record: r.TxnStep.Record[:], Attempt: r.TxnStep.Attempt[:],
 		RequestId: r.Write.RequestID[:], Value: r.Write.Value, Tombstone: r.Write.Tombstone,
 		TtlNs: int64(r.Write.TTL), KeepsTtl: r.KeepsTTL, Touch: r.IsTouch, Fence: uint64(r.FencingToken),
 		ConditionKind: uint32(r.If.Kind), ConditionVersion: dotProto(r.If.Version), ConditionValue: r.If.Value,
@@ -141,17 +141,17 @@ func encodeStep(r *coordinator.ChangeRequest) *pb.TransactionStep {
 	return m
 }
 
-func decodeStep(b *metadata.Bucket, m *pb.TransactionStep) (r coordinator.ChangeRequest, err error) {
+func decodeTransactionStep(b *metadata.Bucket, m *pb.TransactionStep) (r coordinator.ChangeRequest, err error) {
 	history, rest, err := causal.DecodePast(m.GetConditionHistory())
 	if err != nil || len(rest) > 0 || m.GetKind() > uint32(coordinator.ReleaseLock) ||
-		m.GetConditionKind() > uint32(coordinator.IfAtLeast) || len(m.GetRecord()) != len(r.Step.Record) ||
-		len(m.GetAttempt()) != len(r.Step.Attempt) || len(m.GetRequestId()) != len(r.Write.RequestID) {
+		m.GetConditionKind() > uint32(coordinator.IfAtLeast) || len(m.GetRecord()) != len(r.TxnStep.Record) ||
+		len(m.GetAttempt()) != len(r.TxnStep.Attempt) || len(m.GetRequestId()) != len(r.Write.RequestID) {
 		return r, rpcerr.Invalid(pb.Reason_REASON_INVALID_ARGUMENT, "the forwarded transaction step is malformed")
 	}
 	version := m.GetConditionVersion()
 	r = coordinator.ChangeRequest{Group: b.Group, IsRetry: m.GetAgain(), Change: coordinator.Change{
-		Step: coordinator.TransactionStep{
-			Kind: coordinator.StepKind(m.GetKind()), Record: [16]byte(m.GetRecord()), Attempt: causal.RequestID(m.GetAttempt()),
+		TxnStep: coordinator.TransactionStep{
+			Kind: coordinator.TransactionStepKind(m.GetKind()), Record: [16]byte(m.GetRecord()), Attempt: causal.RequestID(m.GetAttempt()),
 		},
 		Write: causal.Write{
 			RequestID: causal.RequestID(m.GetRequestId()), Value: m.GetValue(), Tombstone: m.GetTombstone(),

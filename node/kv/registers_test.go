@@ -14,7 +14,7 @@ func TestStepEncoding(t *testing.T) {
 	want := coordinator.ChangeRequest{
 		Item: causal.ItemKey{Bucket: 1, Partition: []byte("p"), Sort: []byte("s")}, Group: 3, IsRetry: true,
 		Change: coordinator.Change{
-			Step: coordinator.TransactionStep{Kind: coordinator.LockForWrite, Record: [16]byte{2}, Attempt: causal.RequestID{3}},
+			TxnStep: coordinator.TransactionStep{Kind: coordinator.LockForWrite, Record: [16]byte{2}, Attempt: causal.RequestID{3}},
 			Write: causal.Write{
 				RequestID: causal.RequestID{4}, Value: []byte("v"), Tombstone: true, TTL: 5, Context: causal.AbsentContext(),
 			},
@@ -29,12 +29,12 @@ func TestStepEncoding(t *testing.T) {
 			t.Errorf("the test does not cover Change.%s", field.Name)
 		}
 	}
-	m := encodeStep(&want)
-	if got, err := decodeStep(b, m); err != nil || !reflect.DeepEqual(got, want) {
+	m := encodeTransactionStep(&want)
+	if got, err := decodeTransactionStep(b, m); err != nil || !reflect.DeepEqual(got, want) {
 		t.Errorf("got %+v, %v\nwant %+v", got, err, want)
 	}
 	m.Attempt = m.Attempt[1:]
-	if _, err := decodeStep(b, m); err == nil {
+	if _, err := decodeTransactionStep(b, m); err == nil {
 		t.Error("decoded a truncated attempt ID")
 	}
 }

@@ -72,7 +72,7 @@ func (s *Service) Replace(
 		put.Ttl.Kind = &pb.TimeToLive_Ms{Ms: w.TTL.Milliseconds()}
 	}
 	if len(put.Context) == 0 && w.Tombstone { // no context would mean "delete all versions"
-		put.Context = s.keys.Sealer().Seal(key, causal.AbsentContext())
+		put.Context = s.sealerProvider.Sealer().Seal(key, causal.AbsentContext())
 	}
 	resp, err := workers.Await(func(done func(*pb.PutResponse, error)) {
 		switch {
@@ -91,7 +91,7 @@ func (s *Service) Replace(
 	if err != nil || len(resp.GetContext()) == 0 {
 		return causal.Past{}, err
 	}
-	return s.keys.Sealer().Open(key, resp.GetContext())
+	return s.sealerProvider.Sealer().Open(key, resp.GetContext())
 }
 
 // compareAndSet performs put, or deletes its item, provided that the item has not changed since

@@ -31,25 +31,25 @@ import (
 type Service struct {
 	pb.UnimplementedKVServer
 
-	cfg           config.Config
-	memory        config.MemoryBudget
-	self          ring.NodeID
-	rand          io.Reader
-	clock         *causal.Clock
-	state         *metadata.Manager
-	cluster       Cluster
-	buckets       Buckets
-	keys          SealerProvider
-	gate          *admission.Gate // admission control
-	coordinator   *coordinator.Coordinator
-	replicas      *replica.Replicas
-	peers         Peers
-	explainer     explainer
-	changeFeed    *backup.Feed
-	workers       *workers.Pool
-	changeWaiters *WaitRegistry
-	ready         <-chan struct{} // closed when the node first accepts requests
-	stopping      context.Context // canceled when shutdown begins
+	cfg             config.Config
+	memory          config.MemoryBudget
+	self            ring.NodeID
+	rand            io.Reader
+	clock           *causal.Clock
+	clusterMetadata *metadata.Manager
+	cluster         Cluster
+	buckets         Buckets
+	sealerProvider  SealerProvider
+	gate            *admission.Gate // admission control
+	coordinator     *coordinator.Coordinator
+	replicas        *replica.Replicas
+	peers           Peers
+	explainer       explainer
+	changeFeed      *backup.Feed
+	workers         *workers.Pool
+	changeWaiters   *WaitRegistry
+	ready           <-chan struct{} // closed when the node first accepts requests
+	stopping        context.Context // canceled when shutdown begins
 
 	queuedReplyBytes atomic.Int64 // total size of unsent replies on all Session streams
 	sessionCounts    sessionCounts
@@ -112,8 +112,8 @@ type Peers interface {
 // New returns a Service with the given dependencies.
 func New(o Options) *Service {
 	return &Service{
-		cfg: o.Config, self: o.Cluster.Self(), rand: o.Rand, clock: o.Clock, state: o.Metadata, cluster: o.Cluster,
-		buckets: o.Buckets, keys: o.Keys, gate: o.Gate, coordinator: o.Coordinator, replicas: o.Replicas,
+		cfg: o.Config, self: o.Cluster.Self(), rand: o.Rand, clock: o.Clock, clusterMetadata: o.Metadata, cluster: o.Cluster,
+		buckets: o.Buckets, sealerProvider: o.Keys, gate: o.Gate, coordinator: o.Coordinator, replicas: o.Replicas,
 		peers: o.Peers, changeFeed: o.ChangeFeed, workers: o.Workers, changeWaiters: o.ChangeWaiters, ready: o.Ready,
 		stopping: o.Stopping, memory: o.Memory, explainer: explainer{o.Cluster, o.Gate},
 	}
@@ -122,7 +122,7 @@ func New(o Options) *Service {
 // canEvictRequestIDs reports whether an item's causal history may evict old request ids to limit
 // its size. This is allowed only once all members support it.
 func (s *Service) canEvictRequestIDs() bool {
-	return s.state.Snapshot().MembersSupport(metadata.FeatureBoundedHistory)
+	return s.clusterMetadata.Snapshot().MembersSupport(metadata.FeatureBoundedHistory)
 }
 
 // reserveForStoredItem blocks until the request has a memory quota for the item's stored state.

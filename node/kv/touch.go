@@ -23,7 +23,7 @@ func (s *Service) Touch(ctx context.Context, req *pb.TouchRequest) (resp *pb.Put
 	if err != nil {
 		return nil, err
 	}
-	if err := s.state.EnableTouchFeature(ctx); err != nil {
+	if err := s.clusterMetadata.EnableTouchFeature(ctx); err != nil {
 		if _, tooOld := errors.AsType[*metadata.UnsupportedFeatureError](err); tooOld {
 			// Return the code that an older node would return, so that clients see the same error
 			// whether this node or another member lacks support for Touch.

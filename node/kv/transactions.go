@@ -46,7 +46,7 @@ func (t *Transactions) Transact(ctx context.Context, m *pb.TransactRequest) (*pb
 		committed, err := t.hasCommitted(ctx, req.Record, m.GetFingerprint())
 		return &pb.TransactResponse{Committed: committed, Repeated: committed, Hlc: uint64(t.s.clock.Peek())}, err
 	}
-	if err := t.s.state.Catalog().EnableTransactions(ctx); err != nil {
+	if err := t.s.clusterMetadata.Catalog().EnableTransactions(ctx); err != nil {
 		return nil, transaction.NotApplied(rpcerr.FromBucketError(err))
 	}
 	result, err := t.manager.Write(ctx, req)
@@ -68,8 +68,8 @@ func (t *Transactions) Transact(ctx context.Context, m *pb.TransactRequest) (*pb
 // may make this lookup. Unlike a write, it therefore must not create the bucket of transaction
 // records.
 func (t *Transactions) hasCommitted(ctx context.Context, record [16]byte, fingerprint []byte) (bool, error) {
-	if _, ok := t.s.state.Snapshot().TransactionRecords(); !ok && t.s.buckets.RefreshCoalesced(ctx) {
-		if _, ok := t.s.state.Snapshot().TransactionRecords(); !ok {
+	if _, ok := t.s.clusterMetadata.Snapshot().TransactionRecords(); !ok && t.s.buckets.RefreshCoalesced(ctx) {
+		if _, ok := t.s.clusterMetadata.Snapshot().TransactionRecords(); !ok {
 			return false, nil
 		}
 	}
@@ -182,7 +182,7 @@ func (t *Transactions) parseAction(
 	if err != nil {
 		return none, err
 	}
-	w.Step.Kind, w.Change.Write.RequestID = kind, causal.RequestID{}
+	w.TxnStep.Kind, w.Change.Write.RequestID = kind, causal.RequestID{}
 	return transaction.Action{Item: w.key, BucketCreated: w.bucket.Created, Change: w.Change}, nil
 }
 
@@ -191,7 +191,7 @@ func (t *Transactions) TransactGet(ctx context.Context, m *pb.TransactGetRequest
 	if n := len(m.GetItems()); n == 0 || n > transaction.MaxItems {
 		return nil, invalidArgument("a snapshot must have 1 to %d items, got %d", transaction.MaxItems, n)
 	}
-	if snap := t.s.state.Snapshot(); !snap.MembersSupport(metadata.FeatureTransactions) {
+	if snap := t.s.clusterMetadata.Snapshot(); !snap.MembersSupport(metadata.FeatureTransactions) {
 		if err := snap.CheckFeature(metadata.FeatureTransactions); err != nil {
 			return nil, rpcerr.FromBucketError(err)
 		}
@@ -217,7 +217,7 @@ func (t *Transactions) TransactGet(ctx context.Context, m *pb.TransactGetRequest
 // itemSet validates the items of a transaction or snapshot.
 type itemSet struct {
 	s           *Service
-	seen        map[itemID]bool // items added so far, for detecting duplicates
+	addedItems  map[itemID]bool // items added so far, for detecting duplicates
 	storedBytes int             // total size of the items' local replicas, for the memory quota
 }
 
@@ -238,12 +238,12 @@ func (set *itemSet) add(ctx context.Context, bucket string, key *pb.ItemKey) (co
 	case get.Policy != causal.Linear:
 		return get, invalidArgument("bucket %s is not linearizable; transactions require buckets created with "+
 			"--conflict linearizable", rpcerr.QuoteTruncated(cmp.Or(bucket, metadata.DefaultBucket)))
-	case set.seen[id]:
+	case set.addedItems[id]:
 		return get, invalidArgument("the item occurs more than once")
-	case set.seen == nil:
-		set.seen = make(map[itemID]bool)
+	case set.addedItems == nil:
+		set.addedItems = make(map[itemID]bool)
 	}
-	set.seen[id] = true
+	set.addedItems[id] = true
 	set.storedBytes += set.s.storedBytes(get.Item, get.Group)
 	return get, nil
 }

@@ -157,7 +157,7 @@ func (w *watcher) adjustStartForRecreatedBucket(
 	if !workers.Sleep(ctx, first.Next().Time().Sub(s.clock.WallTime())) {
 		return 0, 0, ctx.Err()
 	}
-	if start = b.Created.Boundary(); start < s.state.Snapshot().Archiving.LogStart {
+	if start = b.Created.Boundary(); start < s.clusterMetadata.Snapshot().Archiving.LogStart {
 		start = since // the archive does not cover the second in which the bucket was created
 	}
 	return start, first, nil

@@ -105,7 +105,7 @@ func (s *Service) resolveWildcardContext(ctx context.Context, w *write, o *pb.Wr
 		return nil, err
 	}
 	w.setOverwriteContext(got.State)
-	return s.keys.Sealer().Seal(w.key, w.Context), nil
+	return s.sealerProvider.Sealer().Seal(w.key, w.Context), nil
 }
 
 // setOverwriteContext makes w replace the versions of state, the result of a read.
@@ -263,7 +263,7 @@ func (s *Service) parseWrite(
 	if err != nil {
 		return nil, err
 	}
-	w, err := s.checkWriteOptions(b, o)
+	w, err := s.newWriteFromOptions(b, o)
 	if err != nil {
 		return nil, err
 	}
@@ -276,7 +276,7 @@ func (s *Service) parseWrite(
 
 // newWriteFromOptions validates o and returns a write to bucket b with those settings. The caller
 // fills in the item's key and value.
-func (s *Service) checkWriteOptions(b *metadata.Bucket, o *pb.WriteOptions) (_ *write, err error) {
+func (s *Service) newWriteFromOptions(b *metadata.Bucket, o *pb.WriteOptions) (_ *write, err error) {
 	w := &write{bucket: b, strictQuorum: isStrict(o.GetMode()), sync: b.Sync, explain: o.GetExplain(), options: o}
 	w.KeepFullHistory = b.Policy == causal.Siblings && !s.canEvictRequestIDs()
 	if w.writeLevel, err = s.resolveRequestLevel("W", o.GetW(), b.W, b.N, o.GetDatacenter()); err == nil {
@@ -302,7 +302,7 @@ func (s *Service) parseCausality(w *write, token, requestID []byte) (err error) 
 	if len(token) == 0 {
 		return nil
 	}
-	if w.Context, err = s.keys.Sealer().Open(w.key, token); err != nil {
+	if w.Context, err = s.sealerProvider.Sealer().Open(w.key, token); err != nil {
 		return err
 	}
 	if ahead := w.Context.MaxHLC().Time().Sub(s.clock.WallTime()); ahead > s.clock.MaxOffset() {

@@ -76,7 +76,7 @@ func (p *Peers) pullMetadata(ctx context.Context, send callFunc, from ring.NodeI
 	req := &pb.PeerRequest{Body: &pb.PeerRequest_PullState{PullState: &pb.PullState{}}}
 	reply, err := p.callVia(ctx, send, from, req)
 	if err == nil {
-		_, err = p.state.MergeRemote(ctx, reply.GetPullState().GetDocument())
+		_, err = p.metadataManager.MergeRemote(ctx, reply.GetPullState().GetDocument())
 	}
 	return err
 }

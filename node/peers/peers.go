@@ -20,13 +20,13 @@ import (
 // Peers sends requests to other nodes and reports their outcomes to the failure detector. It is
 // safe for concurrent use.
 type Peers struct {
-	view           *cluster.View
-	state          *metadata.Manager
-	detector       *membership.Detector
-	pool           *transport.Pool
-	metrics        Metrics
-	now            func() time.Time
-	requestTimeout time.Duration
+	view            *cluster.View
+	metadataManager *metadata.Manager
+	detector        *membership.Detector
+	pool            *transport.Pool
+	metrics         Metrics
+	now             func() time.Time
+	requestTimeout  time.Duration
 
 	metadataFetcher Waker         // woken when a peer has a newer ring epoch; see SetFetcher
 	lastReplyTimes  sync.Map      // ring.NodeID -> time.Time of the last reply
@@ -53,7 +53,7 @@ type Waker interface{ ShortenBackoff() }
 // New returns a Peers with the given dependencies.
 func New(o Options) *Peers {
 	return &Peers{
-		view: o.View, state: o.State, detector: o.Detector, pool: o.Pool, metrics: o.Metrics, now: o.Now,
+		view: o.View, metadataManager: o.State, detector: o.Detector, pool: o.Pool, metrics: o.Metrics, now: o.Now,
 		requestTimeout: o.RequestTimeout, fetchEpochSem: make(chan struct{}, 1),
 	}
 }

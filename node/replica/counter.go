@@ -28,6 +28,6 @@ func hasManyWriters(s causal.State) bool {
 	return slices.ContainsFunc(s.Versions, func(v causal.Version) bool { return v.CounterWriters() > earlyFoldWriters })
 }
 
-func (r *replica) scheduleEarlyRound(key storage.Key, group int) {
-	r.rounds.ScheduleEarly(group, r.cluster.Epoch().PartitionOf(ring.Token(key.Token)))
+func (r *replica) scheduleEarlyWatermarkRound(key storage.Key, group int) {
+	r.watermarkRounds.ScheduleEarly(group, r.cluster.Epoch().PartitionOf(ring.Token(key.Token)))
 }

@@ -33,8 +33,8 @@ type replica struct {
 	workers          *workers.Pool
 	metrics          *telemetry.Metrics
 	streamingTracker StreamingTracker
-	waiters          Waiters
-	rounds           WatermarkRounds
+	changeWaiters    Waiters
+	watermarkRounds  WatermarkRounds
 	hintReplayer     HintReplayer // set after construction, by Replicas.SetHintReplayer
 }
 
@@ -78,7 +78,7 @@ func (r *replica) CreateVersion(
 		r.metrics.RecordClientClockRejection()
 	}
 	if req.Policy == causal.Counter && (hasManyWriters(res.State) || errors.Is(err, causal.ErrTooManyWriters)) {
-		r.scheduleEarlyRound(put.Key, req.Group)
+		r.scheduleEarlyWatermarkRound(put.Key, req.Group)
 	}
 	if errors.Is(err, storage.ErrNothingToTouch) {
 		err = NothingToTouchError()
@@ -230,7 +230,7 @@ func (r *replica) writeAll(ctx context.Context, from uint64, reqs []coordinator.
 		})
 		reqIndex = append(reqIndex, i)
 		if req.Policy == causal.Counter && hasManyWriters(req.State) {
-			r.scheduleEarlyRound(StorageKey(req.Item), req.Group)
+			r.scheduleEarlyWatermarkRound(StorageKey(req.Item), req.Group)
 		}
 	}
 	errs, commit := r.store.StartMerge(ctx, merges)
@@ -245,7 +245,7 @@ func (r *replica) writeAll(ctx context.Context, from uint64, reqs []coordinator.
 			}
 			out[reqIndex[i]] = rpcerr.ConvertLateWriteError(errs[i])
 			if errs[i] == nil && reqs[reqIndex[i]].Policy == causal.Linear {
-				r.waiters.OnAccepted(reqs[reqIndex[i]].Item)
+				r.changeWaiters.OnAccepted(reqs[reqIndex[i]].Item)
 			}
 		}
 		done(out)

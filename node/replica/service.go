@@ -124,7 +124,7 @@ func (s *Service) read(req *transport.Request, cachedOnly bool) bool {
 	m := req.Message.GetRead()
 	item, err := s.parseReadKey(m)
 	if err == nil && !cachedOnly && !m.GetDigestOnly() && m.GetMostBytes() == 0 {
-		err = s.reserveRead(req, item)
+		err = s.reserveReadMemory(req, item)
 	}
 	if err != nil {
 		if !cachedOnly {
@@ -161,7 +161,7 @@ func (s *Service) read(req *transport.Request, cachedOnly bool) bool {
 
 // reserveReadMemory blocks until the node has memory to read item for a peer, if the node has a
 // memory limit and the item is large. The memory is released when req is answered.
-func (s *Service) reserveRead(req *transport.Request, item causal.ItemKey) error {
+func (s *Service) reserveReadMemory(req *transport.Request, item causal.ItemKey) error {
 	if size := s.StoredBytes(item); size > admission.LargeMessageBytes {
 		return s.gate.ReservePeerRead(req.Context(), size)
 	}

@@ -123,7 +123,7 @@ func (r *replica) runPaxosRequest(
 			return
 		}
 		if answer.Granted && req.Kind == register.Accept {
-			r.waiters.OnAccepted(req.Item)
+			r.changeWaiters.OnAccepted(req.Item)
 		}
 		done(answer, nil)
 	})

@@ -16,19 +16,21 @@ import (
 
 // ExposurePolicy determines who can connect to a node without a certificate.
 type ExposurePolicy struct {
-	cfg       config.Config
-	state     *metadata.Manager
-	dataAddrs []string // the bound addresses of the client and API ports
+	cfg             config.Config
+	metadataManager *metadata.Manager
+	dataAddrs       []string // the bound addresses of the client and API ports
 }
 
 // NewExposurePolicy returns the policy for a node whose client and API ports are bound to dataAddrs.
 func NewExposurePolicy(cfg config.Config, state *metadata.Manager, dataAddrs ...string) *ExposurePolicy {
-	return &ExposurePolicy{cfg: cfg, state: state, dataAddrs: dataAddrs}
+	return &ExposurePolicy{cfg: cfg, metadataManager: state, dataAddrs: dataAddrs}
 }
 
 // RequiresTLS reports whether connections from public addresses must use TLS. It is false until the
 // node has bootstrapped or joined a cluster, so that the traffic for doing so is accepted.
-func (e *ExposurePolicy) RequiresTLS() bool { return !e.cfg.Insecure && e.state.Snapshot().RequiresTLS }
+func (e *ExposurePolicy) RequiresTLS() bool {
+	return !e.cfg.Insecure && e.metadataManager.Snapshot().RequiresTLS
+}
 
 // DescribeOpenAccess describes who can read and write data without authentication. It returns
 // "" if no remote client can.

@@ -78,23 +78,23 @@ type ChangeResult struct {
 
 // ProtocolStep is a point in two-phase commit at which tests can pause or kill the coordinator (see
 // Observer).
-type Step string
+type ProtocolStep string
 
 // The points that a transaction attempt reports to the Observer.
 const (
-	StepBegun        Step = "begun"         // the pending transaction record was created
-	StepItemLocked   Step = "item-locked"   // one item was locked; occurs once per item
-	StepLocked       Step = "locked"        // all items are locked
-	StepCommitted    Step = "committed"     // the record was marked as committed
-	StepAborted      Step = "aborted"       // the write that aborts the record has returned
-	StepItemUnlocked Step = "item-unlocked" // the unlock of one item has returned; occurs once per item
-	StepUnlocked     Step = "unlocked"      // all items of a committed transaction are unlocked
-	StepDone         Step = "done"          // the write that marks the record as done has returned
+	StepBegun        ProtocolStep = "begun"         // the pending transaction record was created
+	StepItemLocked   ProtocolStep = "item-locked"   // one item was locked; occurs once per item
+	StepLocked       ProtocolStep = "locked"        // all items are locked
+	StepCommitted    ProtocolStep = "committed"     // the record was marked as committed
+	StepAborted      ProtocolStep = "aborted"       // the write that aborts the record has returned
+	StepItemUnlocked ProtocolStep = "item-unlocked" // the unlock of one item has returned; occurs once per item
+	StepUnlocked     ProtocolStep = "unlocked"      // all items of a committed transaction are unlocked
+	StepDone         ProtocolStep = "done"          // the write that marks the record as done has returned
 )
 
 // Observer is a test hook that is called after each ProtocolStep, possibly concurrently. It may
 // block.
-type Observer interface{ AfterStep(Step) }
+type Observer interface{ AfterStep(ProtocolStep) }
 
 // Options holds the dependencies of a Manager. Only Observer is optional.
 type Options struct {
@@ -109,12 +109,12 @@ type Options struct {
 
 // Manager coordinates transactions, resolves locks and recovers abandoned attempts.
 type Manager struct {
-	o Options
+	opts Options
 
 	mu sync.Mutex // prevents a cleanup from starting while stop is called
 	// cleanupCtx is the parent context of the goroutines that unlock items after a commit or abort
 	// (see cleanUp). stop cancels it.
-	lifetime    context.Context
+	cleanupCtx  context.Context
 	stop        context.CancelFunc
 	cleanups    sync.WaitGroup
 	numCleanups atomic.Int64
@@ -128,8 +128,8 @@ type Manager struct {
 
 // New returns a Manager. The caller must also call Run.
 func New(o Options) *Manager {
-	m := &Manager{o: o}
-	m.lifetime, m.stop = context.WithCancel(context.Background())
+	m := &Manager{opts: o}
+	m.cleanupCtx, m.stop = context.WithCancel(context.Background())
 	return m
 }
 
@@ -141,15 +141,15 @@ func (m *Manager) Stats() telemetry.Transactions {
 	}
 }
 
-func (m *Manager) observe(s Step) {
-	if m.o.Observer != nil {
-		m.o.Observer.AfterStep(s)
+func (m *Manager) notifyObserver(s ProtocolStep) {
+	if m.opts.Observer != nil {
+		m.opts.Observer.AfterStep(s)
 	}
 }
 
 // newID returns a new ID for a transaction attempt or for a write to a transaction record.
 func (m *Manager) newID() (causal.RequestID, error) {
-	return causal.NewRequestID(m.o.Clock.Peek().Millis(), m.o.Rand)
+	return causal.NewRequestID(m.opts.Clock.Peek().Millis(), m.opts.Rand)
 }
 
 // forEach calls f concurrently for 0 to n-1, and joins the errors.
@@ -174,10 +174,10 @@ func (m *Manager) cleanUp(ctx context.Context, f func(ctx context.Context, proce
 		defer m.cleanups.Done()
 		defer m.numCleanups.Add(-1)
 		defer workers.Notify(proceed)
-		ctx, cancel := context.WithTimeout(m.lifetime, cleanupTimeout)
+		ctx, cancel := context.WithTimeout(m.cleanupCtx, cleanupTimeout)
 		defer cancel()
 		if err := f(ctx, func() { workers.Notify(proceed) }); err != nil {
-			m.o.Log.Debug("failed to clean up after a transaction", "error", err)
+			m.opts.Log.Debug("failed to clean up after a transaction", "error", err)
 		}
 	}()
 	workers.SleepOrWake(ctx, maxCleanupWait, proceed)
@@ -188,7 +188,7 @@ func (m *Manager) cleanUp(ctx context.Context, f func(ctx context.Context, proce
 func (m *Manager) admitCleanup() bool {
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	if m.lifetime.Err() != nil || m.numCleanups.Load() >= maxCleanups {
+	if m.cleanupCtx.Err() != nil || m.numCleanups.Load() >= maxCleanups {
 		return false
 	}
 	m.numCleanups.Add(1)

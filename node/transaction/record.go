@@ -16,10 +16,10 @@ import (
 // The phases of a transaction record. A pending attempt becomes aborted or committed. A committed
 // attempt becomes done once its writes have been applied to all items.
 const (
-	aborted   = pb.TransactionRecord_PHASE_ABORTED
-	pending   = pb.TransactionRecord_PHASE_PENDING
-	committed = pb.TransactionRecord_PHASE_COMMITTED
-	done      = pb.TransactionRecord_PHASE_DONE
+	phaseAborted   = pb.TransactionRecord_PHASE_ABORTED
+	phasePending   = pb.TransactionRecord_PHASE_PENDING
+	phaseCommitted = pb.TransactionRecord_PHASE_COMMITTED
+	phaseDone      = pb.TransactionRecord_PHASE_DONE
 )
 
 // record is an immutable copy of a transaction record, the item that stores whether a transaction
@@ -36,39 +36,43 @@ func decodeRecord(key [16]byte, s causal.State) (record, error) {
 		return record{key: key}, nil
 	}
 	r := record{TransactionRecord: new(pb.TransactionRecord), key: key, encoded: s.Versions[0].Value}
-	if err := proto.Unmarshal(r.encoded, r.TransactionRecord); err != nil || r.GetPhase() > done ||
+	if err := proto.Unmarshal(r.encoded, r.TransactionRecord); err != nil || r.GetPhase() > phaseDone ||
 		len(r.GetAttempt()) != len(causal.RequestID{}) {
 		return record{}, fmt.Errorf("transaction record %x is malformed", key)
 	}
 	return r, nil
 }
 
-func (r record) attempt() (id causal.RequestID) {
+func (r record) attemptID() (id causal.RequestID) {
 	copy(id[:], r.GetAttempt())
 	return id
 }
 
-func (r record) hasCommitted() bool { return r.GetPhase() == committed || r.GetPhase() == done }
+func (r record) hasCommitted() bool {
+	return r.GetPhase() == phaseCommitted || r.GetPhase() == phaseDone
+}
 
-func (r record) isUnfinished() bool { return r.GetPhase() == pending || r.GetPhase() == committed }
+func (r record) isUnfinished() bool {
+	return r.GetPhase() == phasePending || r.GetPhase() == phaseCommitted
+}
 
 // attemptAge returns the time since a transaction attempt began.
-func age(attempt causal.RequestID, now causal.HLC) time.Duration {
+func attemptAge(attempt causal.RequestID, now causal.HLC) time.Duration {
 	return time.Duration(now.Millis()-attempt.Millis()) * time.Millisecond
 }
 
 // withPhase returns a copy of the transaction record in the given phase, with add appended to its
 // list of rejected requests. It returns nil for an aborted record with an empty list, because an
 // absent record means the same.
-func (r record) inPhase(phase pb.TransactionRecord_Phase, add ...*pb.TransactionRecord_Rejection) *pb.TransactionRecord {
+func (r record) withPhase(phase pb.TransactionRecord_Phase, add ...*pb.TransactionRecord_Rejection) *pb.TransactionRecord {
 	next := &pb.TransactionRecord{
 		Phase: phase, Attempt: r.GetAttempt(), Fingerprint: r.GetFingerprint(),
 		Rejections: slices.Concat(r.GetRejections(), add),
 	}
 	switch {
-	case phase == committed:
+	case phase == phaseCommitted:
 		next.Items = r.GetItems()
-	case phase == aborted && len(next.GetRejections()) == 0:
+	case phase == phaseAborted && len(next.GetRejections()) == 0:
 		return nil
 	}
 	return next
@@ -92,11 +96,11 @@ func itemKey(item *pb.TransactionRecord_Item) causal.ItemKey {
 }
 
 func (m *Manager) readRecord(ctx context.Context, key [16]byte) (record, error) {
-	bucket, err := m.o.Registers.RecordBucket(ctx)
+	bucket, err := m.opts.Registers.RecordBucket(ctx)
 	if err != nil {
 		return record{}, err
 	}
-	state, err := m.o.Registers.Read(ctx, causal.ItemKey{Bucket: bucket, Partition: key[:]})
+	state, err := m.opts.Registers.Read(ctx, causal.ItemKey{Bucket: bucket, Partition: key[:]})
 	if err != nil {
 		return record{}, err
 	}
@@ -126,10 +130,10 @@ func (m *Manager) swapRecord(
 	if change.Write.RequestID, err = m.newID(); err != nil {
 		return next, false, err
 	}
-	bucket, err := m.o.Registers.RecordBucket(ctx)
+	bucket, err := m.opts.Registers.RecordBucket(ctx)
 	if err != nil {
 		return next, false, err
 	}
-	result, err := m.o.Registers.Change(ctx, causal.ItemKey{Bucket: bucket, Partition: old.key[:]}, change)
+	result, err := m.opts.Registers.Change(ctx, causal.ItemKey{Bucket: bucket, Partition: old.key[:]}, change)
 	return next, err == nil && result.Refusal == coordinator.NotRefused, err
 }

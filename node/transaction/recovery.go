@@ -47,8 +47,8 @@ func (m *Manager) Run(ctx context.Context, ready <-chan struct{}) {
 		return
 	}
 	var loops sync.WaitGroup
-	loops.Go(func() { m.sweepEvery(ctx, lockSweepInterval, m.findLocks, &m.stuckLocks) })
-	loops.Go(func() { m.sweepEvery(ctx, recordSweepInterval, m.findRecords, &m.stuckRecords) })
+	loops.Go(func() { m.sweepEvery(ctx, lockSweepInterval, m.recoverOverdueLocks, &m.stuckLocks) })
+	loops.Go(func() { m.sweepEvery(ctx, recordSweepInterval, m.recoverAbandonedRecords, &m.stuckRecords) })
 	loops.Wait()
 }
 
@@ -80,25 +80,25 @@ func (m *Manager) sweepEvery(
 	ctx context.Context, interval time.Duration, find func(context.Context, *sweep) error, stuck *atomic.Int64,
 ) {
 	for workers.Sleep(ctx, backoff.EqualJitter(interval, rand.Uint64())) {
-		if _, inUse := m.o.Metadata.Snapshot().TransactionRecords(); !inUse {
+		if _, inUse := m.opts.Metadata.Snapshot().TransactionRecords(); !inUse {
 			continue
 		}
 		s := new(sweep)
 		s.group.SetLimit(maxConcurrentRecoveries)
 		findErr := find(ctx, s)
 		if err := cmp.Or(s.group.Wait(), findErr); err != nil && ctx.Err() == nil {
-			m.o.Log.Warn("failed to recover transactions; will retry", "failed", s.failed.Load(), "error", err)
+			m.opts.Log.Warn("failed to recover transactions; will retry", "failed", s.failed.Load(), "error", err)
 		}
 		stuck.Store(s.failed.Load())
 	}
 }
 
 // recoverOverdueLocks starts a recovery for each local lock that is older than attemptDeadline.
-func (m *Manager) findLocks(ctx context.Context, s *sweep) error {
-	return m.o.Store.Acceptor().ForEachLockedItem(ctx, func(k storage.Key, state causal.State) {
+func (m *Manager) recoverOverdueLocks(ctx context.Context, s *sweep) error {
+	return m.opts.Store.Acceptor().ForEachLockedItem(ctx, func(k storage.Key, state causal.State) {
 		l := state.Lock()
-		lockAge := age(l.Attempt, m.o.Clock.Peek())
-		if _, exists := m.o.Metadata.Snapshot().BucketByID(k.Bucket); !exists || lockAge < attemptDeadline {
+		lockAge := attemptAge(l.Attempt, m.opts.Clock.Peek())
+		if _, exists := m.opts.Metadata.Snapshot().BucketByID(k.Bucket); !exists || lockAge < attemptDeadline {
 			return
 		}
 		s.start(ctx, func(ctx context.Context) error {
@@ -110,13 +110,13 @@ func (m *Manager) findLocks(ctx context.Context, s *sweep) error {
 }
 
 // recoverAbandonedRecords starts a recovery for each abandoned transaction record on this node.
-func (m *Manager) findRecords(ctx context.Context, s *sweep) error {
-	b, _ := m.o.Metadata.Snapshot().TransactionRecords()
+func (m *Manager) recoverAbandonedRecords(ctx context.Context, s *sweep) error {
+	b, _ := m.opts.Metadata.Snapshot().TransactionRecords()
 	pause := budget.NewScanPacer(ctx)
 	for req := (storage.RangeRequest{Bucket: b.ID, LimitBytes: recordPageBytes}); ; {
-		items, exhausted, err := m.o.Store.Range(ctx, req)
+		items, exhausted, err := m.opts.Store.Range(ctx, req)
 		for _, item := range items {
-			if r, ok := abandonedRecord(item, m.o.Clock.Peek()); ok {
+			if r, ok := abandonedRecord(item, m.opts.Clock.Peek()); ok {
 				s.start(ctx, func(ctx context.Context) error { return m.abortOrFinish(ctx, r) })
 			}
 		}
@@ -141,7 +141,7 @@ func abandonedRecord(item storage.RangeItem, now causal.HLC) (r record, ok bool)
 		return r, false
 	}
 	r, err = decodeRecord([16]byte(key.Partition), item.State)
-	return r, err == nil && age(r.attempt(), now) >= abandonedAge
+	return r, err == nil && attemptAge(r.attemptID(), now) >= abandonedAge
 }
 
 // abortOrFinish aborts a pending transaction attempt, or applies the writes of a committed one.
@@ -153,15 +153,15 @@ func (m *Manager) abortOrFinish(ctx context.Context, known record) error {
 		switch {
 		case err != nil:
 			return err
-		case r.attempt() != known.attempt() || !r.isUnfinished():
+		case r.attemptID() != known.attemptID() || !r.isUnfinished():
 			return nil
-		case r.GetPhase() == committed:
+		case r.GetPhase() == phaseCommitted:
 			return m.finish(ctx, r, func() {})
 		}
-		if _, swapped, err := m.swapRecord(ctx, r, r.inPhase(aborted)); err != nil {
+		if _, swapped, err := m.swapRecord(ctx, r, r.withPhase(phaseAborted)); err != nil {
 			return err
 		} else if swapped {
-			return m.unlockAll(ctx, r.GetItems(), r.attempt(), coordinator.ReleaseLock)
+			return m.unlockAll(ctx, r.GetItems(), r.attemptID(), coordinator.ReleaseLock)
 		}
 	}
 }

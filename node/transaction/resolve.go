@@ -20,11 +20,11 @@ func (m *Manager) ResolveLock(
 	if err != nil {
 		return false, err
 	}
-	if r.attempt() != l.Attempt {
+	if r.attemptID() != l.Attempt {
 		r = record{}
 	}
 	switch {
-	case r.GetPhase() == pending:
+	case r.GetPhase() == phasePending:
 		// Exempt the request from the adaptive concurrency limit. Time spent waiting for a lock
 		// does not mean that the node is overloaded.
 		admission.ReleasePermit(ctx)
@@ -38,10 +38,10 @@ func (m *Manager) ResolveLock(
 // abortIfOverdue aborts r if it is pending past its deadline. It returns the record's latest known
 // state, which is committed if the attempt's coordinator committed before the abort.
 func (m *Manager) abortIfOverdue(ctx context.Context, r record) (record, error) {
-	if r.GetPhase() != pending || age(r.attempt(), m.o.Clock.Peek()) < attemptDeadline {
+	if r.GetPhase() != phasePending || attemptAge(r.attemptID(), m.opts.Clock.Peek()) < attemptDeadline {
 		return r, nil
 	}
-	next, swapped, err := m.swapRecord(ctx, r, r.inPhase(aborted))
+	next, swapped, err := m.swapRecord(ctx, r, r.withPhase(phaseAborted))
 	switch {
 	case err != nil:
 		return record{}, err
@@ -55,24 +55,24 @@ func (m *Manager) abortIfOverdue(ctx context.Context, r record) (record, error) 
 // unlock removes an item's lock if attempt holds it. kind is ApplyLock to apply the write that is
 // stored in the lock, or ReleaseLock to discard that write.
 func (m *Manager) unlock(
-	ctx context.Context, item causal.ItemKey, attempt causal.RequestID, kind coordinator.StepKind,
+	ctx context.Context, item causal.ItemKey, attempt causal.RequestID, kind coordinator.TransactionStepKind,
 ) error {
-	_, err := m.o.Registers.Change(ctx, item, coordinator.Change{
-		Step: coordinator.TransactionStep{Kind: kind, Attempt: attempt},
+	_, err := m.opts.Registers.Change(ctx, item, coordinator.Change{
+		TxnStep: coordinator.TransactionStep{Kind: kind, Attempt: attempt},
 	})
 	return err
 }
 
 // unlockAll unlocks items concurrently. An item in a dropped bucket counts as unlocked.
 func (m *Manager) unlockAll(
-	ctx context.Context, items []*pb.TransactionRecord_Item, attempt causal.RequestID, kind coordinator.StepKind,
+	ctx context.Context, items []*pb.TransactionRecord_Item, attempt causal.RequestID, kind coordinator.TransactionStepKind,
 ) error {
 	return forEach(len(items), func(i int) error {
 		key := itemKey(items[i])
-		if m.o.Metadata.IsBucketGone(key.Bucket, causal.HLC(items[i].GetBucketCreatedHlc())) {
+		if m.opts.Metadata.IsBucketGone(key.Bucket, causal.HLC(items[i].GetBucketCreatedHlc())) {
 			return nil
 		}
-		defer m.observe(StepItemUnlocked)
+		defer m.notifyObserver(StepItemUnlocked)
 		return m.unlock(ctx, key, attempt, kind)
 	})
 }
@@ -81,12 +81,12 @@ func (m *Manager) unlockAll(
 // marks the record as done. The order matters, because a done record expires. A lock that outlived
 // its record would look aborted, and its write would be discarded.
 func (m *Manager) finish(ctx context.Context, r record, unlocked func()) error {
-	if err := m.unlockAll(ctx, r.GetItems(), r.attempt(), coordinator.ApplyLock); err != nil {
+	if err := m.unlockAll(ctx, r.GetItems(), r.attemptID(), coordinator.ApplyLock); err != nil {
 		return err
 	}
-	m.observe(StepUnlocked)
+	m.notifyObserver(StepUnlocked)
 	unlocked()
-	defer m.observe(StepDone)
-	_, _, err := m.swapRecord(ctx, r, r.inPhase(done))
+	defer m.notifyObserver(StepDone)
+	_, _, err := m.swapRecord(ctx, r, r.withPhase(phaseDone))
 	return err
 }

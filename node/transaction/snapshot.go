@@ -36,13 +36,13 @@ func Snapshot(ctx context.Context, r Reader, gets []coordinator.GetRequest) ([]c
 	defer cancel()
 	var first, second []coordinator.GetResult
 	err := retryConflicts(ctx, func() (err error) {
-		if first, err = collect(ctx, r, gets); err != nil || len(gets) == 1 {
+		if first, err = readEachOnce(ctx, r, gets); err != nil || len(gets) == 1 {
 			return err
 		}
-		if second, err = collect(ctx, r, gets); err != nil {
+		if second, err = readEachOnce(ctx, r, gets); err != nil {
 			return err
 		}
-		if !slices.EqualFunc(first, second, sameVersion) || isExpired(ctx) {
+		if !slices.EqualFunc(first, second, sameVersion) || isPastDeadline(ctx) {
 			return errRetry
 		}
 		return nil
@@ -59,7 +59,7 @@ func sameVersion(a, b coordinator.GetResult) bool {
 }
 
 // readEachOnce reads the items concurrently. It fails if their total size exceeds MaxBytes.
-func collect(ctx context.Context, r Reader, gets []coordinator.GetRequest) ([]coordinator.GetResult, error) {
+func readEachOnce(ctx context.Context, r Reader, gets []coordinator.GetRequest) ([]coordinator.GetResult, error) {
 	results := make([]coordinator.GetResult, len(gets))
 	var total atomic.Int64
 	reads, ctx := errgroup.WithContext(ctx)

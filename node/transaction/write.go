@@ -93,7 +93,7 @@ func retryConflicts(ctx context.Context, f func() error) error {
 	for pause, retried := conflictBackoff.Start(), false; ; retried = true {
 		switch err := f(); {
 		case errors.Is(err, errRetry):
-		case err != nil && retried && isExpired(ctx) && rpcerr.From(err).Reason != pb.Reason_REASON_OUTCOME_UNKNOWN:
+		case err != nil && retried && isPastDeadline(ctx) && rpcerr.From(err).Reason != pb.Reason_REASON_OUTCOME_UNKNOWN:
 			return coordinator.ErrTransactionConflict
 		default:
 			return err
@@ -104,7 +104,7 @@ func retryConflicts(ctx context.Context, f func() error) error {
 	}
 }
 
-func isExpired(ctx context.Context) bool {
+func isPastDeadline(ctx context.Context) bool {
 	deadline, ok := ctx.Deadline()
 	return ok && !time.Now().Before(deadline)
 }
@@ -128,13 +128,13 @@ func (m *Manager) attempt(ctx context.Context, req *Request) (Result, error) {
 	if err != nil || earlier.Repeated {
 		return earlier, err
 	}
-	m.observe(StepBegun)
+	m.notifyObserver(StepBegun)
 	locks := make([]lockOutcome, len(req.Actions))
 	workers.ParallelFor(len(locks), func(i int) { locks[i] = m.lock(ctx, r, &req.Actions[i]) })
 	if slices.ContainsFunc(locks, lockOutcome.failed) {
 		return m.abort(ctx, req, r, locks)
 	}
-	m.observe(StepLocked)
+	m.notifyObserver(StepLocked)
 	return m.commit(ctx, r)
 }
 
@@ -144,7 +144,7 @@ func (m *Manager) begin(ctx context.Context, req *Request) (r record, earlier Re
 	for old := (record{key: req.Record}); ; {
 		// A request older than the retry window may look up its outcome, but must not start an
 		// attempt. It may have committed long ago, under a record that has since expired.
-		tooOld := m.o.Clock.Peek().Millis()-req.ID.Millis() > causal.RetryWindow.Milliseconds()
+		tooOld := m.opts.Clock.Peek().Millis()-req.ID.Millis() > causal.RetryWindow.Milliseconds()
 		if !tooOld {
 			if r, created, err := m.createRecord(ctx, req, old); created || err != nil {
 				return r, earlier, err
@@ -188,7 +188,7 @@ func (m *Manager) newPendingRecord(req *Request, old record) (*pb.TransactionRec
 		return nil, err
 	}
 	value := &pb.TransactionRecord{
-		Phase: pending, Attempt: attempt[:], Fingerprint: req.Fingerprint, Rejections: old.recentRejections(m.o.Clock.Peek()),
+		Phase: phasePending, Attempt: attempt[:], Fingerprint: req.Fingerprint, Rejections: old.recentRejections(m.opts.Clock.Peek()),
 	}
 	if len(value.GetRejections()) >= maxRejections {
 		return nil, errRetry
@@ -211,7 +211,7 @@ func (m *Manager) readDecidedRecord(ctx context.Context, key [16]byte) (record, 
 	switch {
 	case err != nil:
 		return r, NotApplied(err)
-	case r.GetPhase() == pending:
+	case r.GetPhase() == phasePending:
 		return r, errRetry
 	}
 	return r, nil
@@ -235,7 +235,7 @@ func (l lockOutcome) failed() bool { return l.err != nil || l.refusal != coordin
 
 // rejectsTransaction reports whether the lock was refused for a reason that fails the whole
 // transaction, such as a false condition. A conflict with another lock only causes a retry.
-func (l lockOutcome) rejects() bool {
+func (l lockOutcome) rejectsTransaction() bool {
 	return l.refusal != coordinator.NotRefused && l.refusal != coordinator.Locked && l.refusal != coordinator.StaleAttempt
 }
 
@@ -243,12 +243,12 @@ func (l lockOutcome) rejects() bool {
 // still holds the item's lock, lock removes that lock (see ResolveLock) and tries again.
 func (m *Manager) lock(ctx context.Context, r record, a *Action) lockOutcome {
 	change := a.Change
-	change.Step.Record, change.Step.Attempt = r.key, r.attempt()
+	change.TxnStep.Record, change.TxnStep.Attempt = r.key, r.attemptID()
 	for {
-		result, err := m.o.Registers.Change(ctx, a.Item, change)
+		result, err := m.opts.Registers.Change(ctx, a.Item, change)
 		outcome := lockOutcome{result.Refusal, err}
 		if !outcome.failed() {
-			m.observe(StepItemLocked)
+			m.notifyObserver(StepItemLocked)
 		}
 		if outcome.refusal != coordinator.Locked {
 			return outcome
@@ -262,7 +262,7 @@ func (m *Manager) lock(ctx context.Context, r record, a *Action) lockOutcome {
 // commit commits an attempt that holds all its locks. The transaction takes effect at the instant
 // when its record changes from pending to committed.
 func (m *Manager) commit(ctx context.Context, r record) (Result, error) {
-	next, swapped, err := m.swapRecord(ctx, r, r.inPhase(committed))
+	next, swapped, err := m.swapRecord(ctx, r, r.withPhase(phaseCommitted))
 	switch {
 	case err != nil:
 		// No lock may be released until the record shows whether the commit took effect.
@@ -279,7 +279,7 @@ func (m *Manager) commit(ctx context.Context, r record) (Result, error) {
 		return Result{}, errRetry
 	}
 	m.committed.Add(1)
-	m.observe(StepCommitted)
+	m.notifyObserver(StepCommitted)
 	m.cleanUp(ctx, func(ctx context.Context, proceed func()) error { return m.finish(ctx, next, proceed) })
 	return Result{}, nil
 }
@@ -294,7 +294,7 @@ func (m *Manager) abort(ctx context.Context, req *Request, r record, locks []loc
 		}
 	}
 	defer m.rollBack(ctx, r, maybeLocked)
-	i := slices.IndexFunc(locks, lockOutcome.rejects)
+	i := slices.IndexFunc(locks, lockOutcome.rejectsTransaction)
 	switch {
 	case i < 0 && failure != nil:
 		return Result{}, NotApplied(failure)
@@ -304,9 +304,9 @@ func (m *Manager) abort(ctx context.Context, req *Request, r record, locks []loc
 		// A duplicate request (same ID or idempotency token) may have aborted this attempt and then
 		// committed the transaction itself. Report the rejection only after aborting the record by
 		// compare-and-set, which fails in that case.
-		next := r.inPhase(aborted)
+		next := r.withPhase(phaseAborted)
 		if req.IsRetry { // a delayed copy of the request must not commit after this answer
-			next = r.inPhase(aborted, &pb.TransactionRecord_Rejection{
+			next = r.withPhase(phaseAborted, &pb.TransactionRecord_Rejection{
 				RequestId: req.ID[:], Action: uint32(i), Refusal: uint32(locks[i].refusal),
 			})
 		}
@@ -328,10 +328,10 @@ func (m *Manager) rollBack(ctx context.Context, r record, locked []*pb.Transacti
 	m.cleanUp(ctx, func(ctx context.Context, _ func()) error {
 		return forEach(2, func(i int) error {
 			if i == 0 {
-				return m.unlockAll(ctx, locked, r.attempt(), coordinator.ReleaseLock)
+				return m.unlockAll(ctx, locked, r.attemptID(), coordinator.ReleaseLock)
 			}
-			defer m.observe(StepAborted)
-			_, _, err := m.swapRecord(ctx, r, r.inPhase(aborted))
+			defer m.notifyObserver(StepAborted)
+			_, _, err := m.swapRecord(ctx, r, r.withPhase(phaseAborted))
 			return err
 		})
 	})

@@ -16,7 +16,7 @@ import (
 
 var _ instrumented = (*processes)(nil)
 
-func (p *processes) KillAfter(ctx context.Context, i int, step transaction.Step) (killed bool, err error) {
+func (p *processes) KillAfter(ctx context.Context, i int, step transaction.ProtocolStep) (killed bool, err error) {
 	before := p.nodes[i].numStepKills.Load()
 	hasDied := func() bool { return p.nodes[i].numStepKills.Load() > before }
 	if err := p.setKillAfter(i, step); err != nil {
@@ -29,7 +29,7 @@ func (p *processes) KillAfter(ctx context.Context, i int, step transaction.Step)
 	return hasDied(), err
 }
 
-func (p *processes) setKillAfter(i int, step transaction.Step) error {
+func (p *processes) setKillAfter(i int, step transaction.ProtocolStep) error {
 	v := p.nodes[i]
 	v.mu.Lock()
 	v.killAfter = step

@@ -34,7 +34,7 @@ const (
 type instrumented interface {
 	Cluster
 	// KillAfter makes a node kill itself after a step, and waits until it has or until ctx ends.
-	KillAfter(ctx context.Context, i int, step transaction.Step) (killed bool, err error)
+	KillAfter(ctx context.Context, i int, step transaction.ProtocolStep) (killed bool, err error)
 	// Inspect scans the store of a running node.
 	Inspect(ctx context.Context, i int) (transactions.Inspection, error)
 }

@@ -34,7 +34,7 @@ type victim struct {
 	faults        []string
 	// killAfter is the current setting. wasArmed reports that this process has ever had one, because
 	// the process may act on a setting until it reads the next.
-	killAfter    transaction.Step
+	killAfter    transaction.ProtocolStep
 	wasArmed     bool
 	numStepKills atomic.Int64
 }

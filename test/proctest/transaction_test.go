@@ -28,13 +28,13 @@ func TestKilledTransactionCoordinator(t *testing.T) {
 	if err := errors.Join(StatSources(), Build("", "test/chaos/victim", binary)); err != nil {
 		t.Fatal(err)
 	}
-	for step, want := range map[transaction.Step]string{transaction.StepLocked: "1", transaction.StepCommitted: "2"} {
+	for step, want := range map[transaction.ProtocolStep]string{transaction.StepLocked: "1", transaction.StepCommitted: "2"} {
 		t.Run(string(step), func(t *testing.T) { checkKilledCoordinator(t, startVictims(t, binary, step), want) })
 	}
 }
 
 // startVictims starts three nodes, of which the first kills itself after a step.
-func startVictims(t *testing.T, binary string, step transaction.Step) *Cluster {
+func startVictims(t *testing.T, binary string, step transaction.ProtocolStep) *Cluster {
 	c := prepare(t, Options{Nodes: 3, Binary: binary})
 	for i, settings := range []seam.Settings{{KillAfter: step}, {}, {}} {
 		c.Node(i).BeforeStart = func(cmd *exec.Cmd) error {

@@ -30,7 +30,7 @@ type archivedBank struct {
 	archive     *memarchive.Backend
 	acceptor    *storage.Acceptor // of the first node
 	key         archive.Key
-	stall       atomic.Pointer[transaction.Step]
+	stall       atomic.Pointer[transaction.ProtocolStep]
 	resume      chan struct{}
 	numRestores int
 }
@@ -93,14 +93,14 @@ func (b *archivedBank) nextSecond() time.Time {
 	return at
 }
 
-func (b *archivedBank) AfterStep(s transaction.Step) {
+func (b *archivedBank) AfterStep(s transaction.ProtocolStep) {
 	if at := b.stall.Load(); at != nil && *at == s && b.stall.CompareAndSwap(at, nil) {
 		<-b.resume
 	}
 }
 
 // stalled runs a transaction up to a step. finish runs the rest.
-func (b *archivedBank) stalled(at transaction.Step, actions ...client.Action) (finish func()) {
+func (b *archivedBank) stalled(at transaction.ProtocolStep, actions ...client.Action) (finish func()) {
 	b.stall.Store(&at)
 	result := make(chan error, 1)
 	go func() {

@@ -22,7 +22,7 @@ import (
 )
 
 func TestUndoOfItemLockedThroughout(t *testing.T) {
-	for step, want := range map[transaction.Step]struct{ items, contents string }{
+	for step, want := range map[transaction.ProtocolStep]struct{ items, contents string }{
 		transaction.StepLocked:    {"[x reverted true y reverted true]", "map[x:100]"},
 		transaction.StepCommitted: {"[]", "map[x:70 y:30]"},
 	} {

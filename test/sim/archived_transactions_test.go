@@ -116,7 +116,7 @@ func (b *archivedBank) reject(keys ...string) {
 }
 
 func TestUndoOfTransactions(t *testing.T) {
-	for step, want := range map[transaction.Step]struct{ items, contents string }{
+	for step, want := range map[transaction.ProtocolStep]struct{ items, contents string }{
 		transaction.StepCommitted: {
 			"[end reverted true hidden reverted true plain reverted false since skipped true]",
 			"map[released:1 since:2 start:1]",

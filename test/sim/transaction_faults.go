@@ -21,7 +21,7 @@ type stepObserver struct {
 }
 
 // AfterStep implements transaction.Observer.
-func (o stepObserver) AfterStep(s transaction.Step) {
+func (o stepObserver) AfterStep(s transaction.ProtocolStep) {
 	if f := o.c.stepFaults.Load(); f != nil && o.m.crashes.Load() == o.instance {
 		f.afterStep(int(o.m.host), s)
 	}
@@ -38,12 +38,12 @@ type stepFaults struct {
 	// injected after end.
 	next         int
 	crashAt, end time.Time
-	crashes      map[transaction.Step]int
+	crashes      map[transaction.ProtocolStep]int
 }
 
 func newStepFaults(in *injector) *stepFaults {
 	return &stepFaults{
-		in: in, rng: in.plan.rng("steps"), crashes: map[transaction.Step]int{},
+		in: in, rng: in.plan.rng("steps"), crashes: map[transaction.ProtocolStep]int{},
 		next: int(3 * in.plan.Seed % uint64(len(transactions.Steps))),
 	}
 }
@@ -63,7 +63,7 @@ func (f *stepFaults) during(ctx context.Context, workload func(context.Context))
 	f.restarts.Wait()
 }
 
-func (f *stepFaults) afterStep(node int, s transaction.Step) {
+func (f *stepFaults) afterStep(node int, s transaction.ProtocolStep) {
 	crashed, stall := f.choose(node, s)
 	if crashed != nil {
 		<-crashed
@@ -72,7 +72,7 @@ func (f *stepFaults) afterStep(node int, s transaction.Step) {
 }
 
 // choose selects the fault after a step. If it starts a crash, it closes crashed when that is done.
-func (f *stepFaults) choose(node int, s transaction.Step) (crashed chan struct{}, stall time.Duration) {
+func (f *stepFaults) choose(node int, s transaction.ProtocolStep) (crashed chan struct{}, stall time.Duration) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	switch now, p := time.Now(), f.rng.IntN(1000); {
@@ -93,7 +93,7 @@ func (f *stepFaults) choose(node int, s transaction.Step) (crashed chan struct{}
 }
 
 // crash crashes a node and restarts it later, unless another fault is taking the node down.
-func (f *stepFaults) crash(node int, s transaction.Step, keep int, crashed chan<- struct{}) {
+func (f *stepFaults) crash(node int, s transaction.ProtocolStep, keep int, crashed chan<- struct{}) {
 	restart := f.in.holdDown([]int{node}, func(int) bool {
 		f.in.trace.add(hostID(node), "crashes after transaction step %s", s)
 		f.in.crash(node, keep)

@@ -232,8 +232,8 @@ type txnScript struct {
 type stepHook func(send func() error) error
 
 func txnStepName(item causal.ItemKey, c coordinator.Change) string {
-	if c.Step.Kind != coordinator.NoStep {
-		return [...]string{"", "lock ", "lock ", "apply ", "release "}[c.Step.Kind] + string(item.Partition)
+	if c.TxnStep.Kind != coordinator.NoStep {
+		return [...]string{"", "lock ", "lock ", "apply ", "release "}[c.TxnStep.Kind] + string(item.Partition)
 	}
 	var record pb.TransactionRecord
 	if err := proto.Unmarshal(c.Write.Value, &record); err != nil {

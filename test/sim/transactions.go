@@ -14,7 +14,7 @@ import (
 type TransactionStats struct {
 	transactions.Stats
 	// Crashes counts the coordinator crashes after each step.
-	Crashes map[transaction.Step]int
+	Crashes map[transaction.ProtocolStep]int
 	// Unchecked counts the runs in which a majority of replicas may have lost data.
 	Unchecked int
 	// Recovered counts the runs whose clients left locks or unfinished records behind.
@@ -31,7 +31,7 @@ type TransactionStats struct {
 func (s *TransactionStats) add(o TransactionStats) {
 	s.Add(o.Stats)
 	if s.Crashes == nil {
-		s.Crashes = map[transaction.Step]int{}
+		s.Crashes = map[transaction.ProtocolStep]int{}
 	}
 	for step, n := range o.Crashes {
 		s.Crashes[step] += n

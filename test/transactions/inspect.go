@@ -17,7 +17,7 @@ import (
 )
 
 // Steps lists the steps of the protocol, after each of which tests kill a coordinator.
-var Steps = []transaction.Step{
+var Steps = []transaction.ProtocolStep{
 	transaction.StepBegun, transaction.StepItemLocked, transaction.StepLocked, transaction.StepCommitted,
 	transaction.StepAborted, transaction.StepItemUnlocked, transaction.StepUnlocked, transaction.StepDone,
 }

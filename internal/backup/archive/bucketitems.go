@@ -44,7 +44,7 @@ func (o *Object) BucketItems(bucket uint64, first, end int) iter.Seq2[Item, erro
 // hasIndex reports whether the object starts with the empty block that marks the presence of a
 // bucket index.
 func (o *Object) hasIndex() bool {
-	return o.NumBlocks() >= numIndexBlocks && o.offsets[1]-o.offsets[0] == tagSize
+	return o.NumBlocks() >= numIndexBlocks && o.offsets[1]-o.offsets[0] == authTagSize
 }
 
 // bucketBlockRuns returns the runs of consecutive blocks in [first, end) that may hold items of the

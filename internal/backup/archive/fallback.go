@@ -37,7 +37,7 @@ func (o *Object) recoverBlock(block int, cause error) ([]byte, error) {
 func (o *Object) BlockSizes() []int {
 	sizes := make([]int, o.NumBlocks())
 	for i := range sizes {
-		sizes[i] = int(o.offsets[i+1]-o.offsets[i]) - tagSize
+		sizes[i] = int(o.offsets[i+1]-o.offsets[i]) - authTagSize
 	}
 	return sizes
 }

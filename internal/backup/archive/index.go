@@ -110,7 +110,7 @@ func EncodeIndexedLog(l LogHeader, body ObjectBody) (payload []byte, sizes []int
 	}
 	offsets := make([]int, len(body.Sizes)+1)
 	for i, size := range body.Sizes {
-		offsets[i+1] = offsets[i] + size + tagSize
+		offsets[i+1] = offsets[i] + size + authTagSize
 	}
 	x := newIndex(body.BlockContents)
 	for f, runs := range x {

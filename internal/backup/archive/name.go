@@ -82,7 +82,7 @@ func ParseName(name string) (n Name, ok bool) {
 	p.hex(n.Node[:], node)
 	p.hex(id[:], process)
 	n.Process, n.Number = binary.BigEndian.Uint64(id[:]), p.decimal(number, 10)
-	n.From, n.End = p.boundary(from), p.boundary(end)
+	n.From, n.End = p.parseSegmentBoundary(from), p.parseSegmentBoundary(end)
 	if isPack {
 		n.NumEarlierMerged = p.decimal(numEarlier, 1)
 		p.require(n.Kind == KindLog && n.NumEarlierMerged > 0 && n.NumEarlierMerged < n.Number)
@@ -113,7 +113,7 @@ func (p *nameParser) decimal(text string, width int) uint64 {
 
 // parseSegmentBoundary parses a whole second in the format nameTimeLayout, and returns the last HLC
 // timestamp before that second.
-func (p *nameParser) boundary(text string) causal.HLC {
+func (p *nameParser) parseSegmentBoundary(text string) causal.HLC {
 	if p.require(len(text) == len(nameTimeLayout) && text[8] == 'T' && text[15] == 'Z'); p.failed {
 		return 0
 	}

@@ -22,7 +22,7 @@ const (
 	formatVersion    = 1
 	saltSize         = 16
 	headerPrefixSize = 1 + saltSize + 4
-	tagSize          = 16
+	authTagSize      = 16
 	// maxHeaderSize bounds how much of a damaged object is read. The header for ten minutes of log
 	// takes about 100 KiB.
 	maxHeaderSize = 16 << 20
@@ -70,7 +70,7 @@ func (k Key) Seal(name string, rand io.Reader, payload []byte, blocks Blocks) (i
 	header = AppendSizes(header, blocks.Sizes)
 	size := int64(0)
 	for _, n := range blocks.Sizes {
-		size += int64(n) + tagSize
+		size += int64(n) + authTagSize
 	}
 	header = append(header, payload...)
 	if len(header)-headerPrefixSize > maxHeaderSize {
@@ -115,7 +115,7 @@ func (s *encryptingReader) Read(p []byte) (int, error) {
 		if s.numSealed == len(s.Sizes) {
 			return 0, io.EOF
 		}
-		s.buf = slices.Grow(s.buf[:0], s.Sizes[s.numSealed]+tagSize)[:s.Sizes[s.numSealed]]
+		s.buf = slices.Grow(s.buf[:0], s.Sizes[s.numSealed]+authTagSize)[:s.Sizes[s.numSealed]]
 		if _, err := io.ReadFull(s.Bytes, s.buf); err != nil {
 			return 0, fmt.Errorf("block %d of %d: %w", s.numSealed+1, len(s.Sizes),
 				errors.Join(err, io.ErrUnexpectedEOF))
@@ -186,7 +186,7 @@ func readHeader(read ReadFunc) ([]byte, error) {
 		return nil, fmt.Errorf("%w: header is too large: %d bytes (maximum %d)", errInvalidObject, length,
 			maxHeaderSize)
 	}
-	if length += headerPrefixSize + tagSize; length > int64(len(header)) && len(header) == firstReadSize {
+	if length += headerPrefixSize + authTagSize; length > int64(len(header)) && len(header) == firstReadSize {
 		rest, err := readRange(read, firstReadSize, length-firstReadSize)
 		if err != nil {
 			return nil, err
@@ -209,7 +209,7 @@ func readRange(read ReadFunc, from, size int64) ([]byte, error) {
 }
 
 func (o *Object) open(k Key, sealed []byte) (err error) {
-	header, tag := sealed[:len(sealed)-tagSize], sealed[len(sealed)-tagSize:]
+	header, tag := sealed[:len(sealed)-authTagSize], sealed[len(sealed)-authTagSize:]
 	if o.cipher, err = k.cipher(o.Name, header); err != nil {
 		return err
 	}
@@ -220,7 +220,7 @@ func (o *Object) open(k Key, sealed []byte) (err error) {
 	offset := int64(len(sealed))
 	o.offsets = []int64{offset}
 	for _, n := range r.blockSizes() {
-		offset += int64(n) + tagSize
+		offset += int64(n) + authTagSize
 		o.offsets = append(o.offsets, offset)
 	}
 	o.HeaderPayload, o.index.prefetched = r.b, sealed[:cap(sealed)]

@@ -28,7 +28,7 @@ func ContainedInPacks(names []Name) []bool {
 		// later than n.
 		index, first := packs[n.Process], n.FirstNumber()
 		out[i] = n.Kind == KindLog && first > 0 &&
-			(index.maxNumber(first-1) >= n.Number || index.maxNumber(first) > n.Number)
+			(index.maxNumberInPacksStartingBy(first-1) >= n.Number || index.maxNumberInPacksStartingBy(first) > n.Number)
 	}
 	return out
 }
@@ -45,7 +45,7 @@ type packEntry struct {
 
 // maxNumberInPacksStartingBy returns the highest object number in the packs that start at or before
 // first, or 0.
-func (x packIndex) maxNumber(first uint64) uint64 {
+func (x packIndex) maxNumberInPacksStartingBy(first uint64) uint64 {
 	i := sort.Search(len(x), func(i int) bool { return x[i].firstNumber > first })
 	if i == 0 {
 		return 0

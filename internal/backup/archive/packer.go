@@ -37,9 +37,9 @@ type Packer struct {
 	// move buckets between lanes (groups of buckets that share blocks).
 	lanesPinned bool
 
-	batch              []byte                  // encoded items that are not yet in a block
-	itemRangesByBucket map[uint64][]indexRange // byte range of each item in batch, by bucket ID
-	block, compressed  []byte
+	batch                         []byte                  // encoded items that are not yet in a block
+	itemRangesByBucket            map[uint64][]indexRange // byte range of each item in batch, by bucket ID
+	uncompressedBlock, compressed []byte
 }
 
 // indexRange is the half-open interval [first, end).
@@ -77,7 +77,7 @@ func (p *Packer) End() error {
 	err := p.flush()
 	p.lanesPinned = false
 	if cap(p.batch) > 2*batchSizeBytes { // release buffers that a large item has grown
-		p.batch, p.block, p.compressed = nil, nil, nil
+		p.batch, p.uncompressedBlock, p.compressed = nil, nil, nil
 	}
 	return err
 }
@@ -118,27 +118,27 @@ func (p *Packer) flush() error {
 // writeLane writes the batched items of the given buckets as blocks of about BlockSize. The buckets
 // all belong to one lane, a group of buckets that may share blocks.
 func (p *Packer) writeLane(lane int, buckets []uint64) error {
-	p.block = p.block[:0]
+	p.uncompressedBlock = p.uncompressedBlock[:0]
 	first := 0 // index of the first bucket in the current block
 	for i, id := range buckets {
 		for j, item := range p.itemRangesByBucket[id] {
-			if len(p.block) >= BlockSize {
+			if len(p.uncompressedBlock) >= BlockSize {
 				if err := p.writeBlock(BlockContent{lane, buckets[first : i+min(j, 1)]}); err != nil {
 					return err
 				}
 				first = i
 			}
-			p.block = append(p.block, p.batch[item.first:item.end]...)
+			p.uncompressedBlock = append(p.uncompressedBlock, p.batch[item.first:item.end]...)
 		}
 	}
-	if len(p.block) == 0 {
+	if len(p.uncompressedBlock) == 0 {
 		return nil
 	}
 	return p.writeBlock(BlockContent{lane, buckets[first:]})
 }
 
 func (p *Packer) writeBlock(c BlockContent) error {
-	p.compressed, p.block = p.zstd.EncodeAll(p.block, p.compressed[:0]), p.block[:0]
+	p.compressed, p.uncompressedBlock = p.zstd.EncodeAll(p.uncompressedBlock, p.compressed[:0]), p.uncompressedBlock[:0]
 	p.BlockCounts[0]++
 	p.BlockSizes, p.Contents = append(p.BlockSizes, len(p.compressed)), append(p.Contents, c)
 	_, err := p.out.Write(p.compressed)

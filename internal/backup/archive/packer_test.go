@@ -39,7 +39,7 @@ func byLane(t testing.TB, p *Packer, items []Item) (size int) {
 	_, sizes, _ := EncodeIndexedLog(LogHeader{Segments: []Segment{{BlockCounts: p.BlockCounts}}},
 		ObjectBody{Sizes: p.BlockSizes, BlockContents: p.Contents})
 	for _, n := range sizes {
-		size += n + tagSize
+		size += n + authTagSize
 	}
 	return size
 }
@@ -55,7 +55,7 @@ func bySection(t testing.TB) func([]Item) int {
 			block = appendItem(block, item)
 			if i+1 == len(items) || SectionOf(items[i+1].Key) != SectionOf(item.Key) || len(block) >= BlockSize {
 				packed, block = e.EncodeAll(block, packed[:0]), block[:0]
-				size += len(packed) + tagSize
+				size += len(packed) + authTagSize
 			}
 		}
 		return size

@@ -11,7 +11,7 @@ import (
 // restoreStartingPoint describes the starting point for restoring a bucket to any time in
 // targetTimes. The starting point is one token range of a full backup, or an empty bucket if there
 // is no backup.
-type backupUse struct {
+type restoreStartingPoint struct {
 	// backupIndex is an index into inventory.fullBackups, or -1 if there is no full backup.
 	backupIndex int
 	// replayFrom is the time from which such a restore replays the log.
@@ -27,7 +27,7 @@ type backupUse struct {
 //
 // backups must be sorted by history.CompareFullBackups. headers[i] is the header of backups[i], or
 // nil if that backup is damaged.
-func findBackupUses(backups []Object, headers []*archive.FullBackupHeader, b history.Bucket) (out []backupUse) {
+func findRestoreStartingPoints(backups []Object, headers []*archive.FullBackupHeader, b history.Bucket) (out []restoreStartingPoint) {
 	id, created := b.ID, b.Created
 	// supersededAt has an entry for each token range (leaf). Restores to times after that entry use
 	// a newer backup, which the loop over headers has already visited.
@@ -57,12 +57,12 @@ func findBackupUses(backups []Object, headers []*archive.FullBackupHeader, b his
 				}
 			}
 			if times.From < times.End {
-				out = append(out, backupUse{i, r.LowWatermark, times})
+				out = append(out, restoreStartingPoint{i, r.LowWatermark, times})
 			}
 		}
 	}
 	if until := slices.Max(supersededAt); until > 0 {
-		out = append(out, backupUse{-1, max(created, 1) - 1, archive.Span{End: until}})
+		out = append(out, restoreStartingPoint{-1, max(created, 1) - 1, archive.Span{End: until}})
 	}
 	return out
 }

@@ -170,7 +170,7 @@ func (c *copyPass) copyTo(ctx context.Context, to *Archive, cluster string) (n i
 func (c *copyPass) missingObjects() (out []Object) {
 	present := make(map[archive.Name]bool)
 	for _, objects := range [][]Object{c.dst.accessCopyObjects, c.dst.metadata, c.dst.fullBackups, c.dst.logs,
-		c.dst.packedLogs} {
+		c.dst.alreadyMergedLogs} {
 		for _, o := range objects {
 			present[o.Name] = true
 		}

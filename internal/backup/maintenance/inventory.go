@@ -47,7 +47,7 @@ type inventory struct {
 	logs, fullBackups, metadata []Object
 	// alreadyMergedLogs holds the log objects whose contents are also in a pack (a merge of
 	// consecutive log objects).
-	packedLogs []Object
+	alreadyMergedLogs []Object
 	// accessCopyObjects holds the archived copies of the users and permissions, sorted by name.
 	accessCopyObjects []Object
 	// otherEntries holds retention rules and objects that this release does not recognize.
@@ -56,8 +56,8 @@ type inventory struct {
 	rules []NamedRule
 	// coverage holds the time ranges whose log is complete, and coverageNoteNames the names of the
 	// archive objects that record those ranges.
-	coverage      archive.Spans
-	coverageNotes []string
+	coverage          archive.Spans
+	coverageNoteNames []string
 	// latestRestorable is the last time that can be restored.
 	latestRestorable causal.HLC
 	// history is the view of the listed objects from which restores are planned. It is nil until
@@ -102,10 +102,10 @@ func (s *inventory) splitLogsByPackMembership(logs []Object) {
 	for i, o := range logs {
 		names[i] = o.Name
 	}
-	s.logs, s.packedLogs = nil, nil
+	s.logs, s.alreadyMergedLogs = nil, nil
 	for i, packed := range archive.ContainedInPacks(names) {
 		if packed {
-			s.packedLogs = append(s.packedLogs, logs[i])
+			s.alreadyMergedLogs = append(s.alreadyMergedLogs, logs[i])
 		} else {
 			s.logs = append(s.logs, logs[i])
 		}
@@ -120,7 +120,7 @@ func (s *inventory) excludeDamagedPacks(ctx context.Context) error {
 	if err != nil || !slices.Contains(found, nil) {
 		return err
 	}
-	s.splitLogsByPackMembership(slices.DeleteFunc(slices.Concat(s.logs, s.packedLogs), func(o Object) bool {
+	s.splitLogsByPackMembership(slices.DeleteFunc(slices.Concat(s.logs, s.alreadyMergedLogs), func(o Object) bool {
 		return s.damaged[o.Path()] != nil
 	}))
 	return nil
@@ -142,7 +142,7 @@ func (s *inventory) add(e store.Entry) {
 	var ok bool
 	switch o.Name, ok = archive.ParseName(e.Name); {
 	case archive.IsCoverageName(e.Name):
-		s.coverageNotes = append(s.coverageNotes, e.Name)
+		s.coverageNoteNames = append(s.coverageNoteNames, e.Name)
 	case ok && o.Kind == archive.KindLog:
 		s.logs = append(s.logs, o)
 	case ok && o.Kind == archive.KindFullBackup:
@@ -155,8 +155,8 @@ func (s *inventory) add(e store.Entry) {
 // findLatestRestorable builds the history of the listed objects and sets s.latestRestorable, the
 // last time that can be restored.
 func (s *inventory) findLatestRestorable(ctx context.Context) error {
-	names := make([]archive.Name, 0, len(s.logs)+len(s.packedLogs)+len(s.fullBackups))
-	for _, objects := range [][]Object{s.logs, s.packedLogs, s.fullBackups} {
+	names := make([]archive.Name, 0, len(s.logs)+len(s.alreadyMergedLogs)+len(s.fullBackups))
+	for _, objects := range [][]Object{s.logs, s.alreadyMergedLogs, s.fullBackups} {
 		for _, o := range objects {
 			if !s.deleted[o.Name] {
 				names = append(names, o.Name)

@@ -18,7 +18,7 @@ import (
 func (p *PrunePlan) ExtendLocks(ctx context.Context, period time.Duration) (int, error) {
 	s, a := p.inventory, p.inventory.archive
 	unneeded := make(map[string]bool)
-	for _, o := range slices.Concat(p.UnneededFullBackups, p.UnneededLogs, p.UnneededMetadata, s.packedLogs) {
+	for _, o := range slices.Concat(p.UnneededFullBackups, p.UnneededLogs, p.UnneededMetadata, s.alreadyMergedLogs) {
 		unneeded[o.Path()] = true
 	}
 	names := []string{archive.MarkerName}

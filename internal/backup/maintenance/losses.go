@@ -40,7 +40,7 @@ var allTime = archive.AllTime[0]
 // unrestorable no matter which full backups exist.
 func (v *verifier) addProblem(problem string, log archive.Span, lost ...archive.Span) {
 	v.report.Problems = append(v.report.Problems, Problem{Description: problem})
-	v.losses = append(v.losses, &logLoss{log, allTime, len(v.report.Problems) - 1, lost})
+	v.logLosses = append(v.logLosses, &logLoss{log, allTime, len(v.report.Problems) - 1, lost})
 }
 
 // recordGaps reports each gap as a problem, unless the gap exists because the log was pruned or
@@ -53,7 +53,7 @@ func (v *verifier) recordGaps(gaps []history.Gap, periods []archivingPeriod) {
 		case g.IsMetadata:
 			v.addProblem(g.Description, archive.Span{}, g.Span)
 		case g.LogResumes && slices.ContainsFunc(periods, enabled):
-			v.losses = append(v.losses, &logLoss{g.Span, allTime, -1, nil})
+			v.logLosses = append(v.logLosses, &logLoss{g.Span, allTime, -1, nil})
 		default:
 			v.addProblem(g.Description, g.Span)
 			v.gaps = append(v.gaps, g.Span)
@@ -69,12 +69,12 @@ func (v *verifier) recordDamage() {
 	for _, p := range v.report.Problems {
 		recorded[p.Description] = true
 	}
-	for _, objects := range [][]Object{v.logs, v.packedLogs, v.fullBackups, v.metadata} {
+	for _, objects := range [][]Object{v.logs, v.alreadyMergedLogs, v.fullBackups, v.metadata} {
 		for i := 0; i < len(objects) && len(v.damaged) > 0; i++ {
 			switch damaged := v.damaged[objects[i].Path()]; {
 			case damaged == nil || recorded[damaged.Error()]:
 			case objects[i].Kind == kindMetadata:
-				v.addProblem(damaged.Error(), archive.Span{}, metadataSpan(v.metadata, i))
+				v.addProblem(damaged.Error(), archive.Span{}, restoreTimesUsingMetadata(v.metadata, i))
 			default:
 				v.addProblem(damaged.Error(), archive.Span{})
 			}
@@ -89,10 +89,10 @@ func (v *verifier) recordUnarchived(periods []archivingPeriod) {
 		if !l.enabled {
 			unarchived = l.times
 		}
-		v.losses = append(v.losses, &logLoss{archive.Span{End: l.logStart}, l.times, -1, archive.Union(unarchived)})
+		v.logLosses = append(v.logLosses, &logLoss{archive.Span{End: l.logStart}, l.times, -1, archive.Union(unarchived)})
 	}
 	for _, pruned := range archive.AllTime.Subtract(v.coverage) {
-		v.losses = append(v.losses, &logLoss{pruned, allTime, -1, nil})
+		v.logLosses = append(v.logLosses, &logLoss{pruned, allTime, -1, nil})
 	}
 }
 
@@ -109,7 +109,7 @@ func (v *verifier) findRestorable(headers []*archive.FullBackupHeader, tl *timel
 	// yet. Such a bucket cannot be restored from the log alone.
 	var noBackup []archive.Span
 	anyBucket := archive.Union(archive.Span{End: v.latestRestorable})
-	for _, x := range v.losses {
+	for _, x := range v.logLosses {
 		anyBucket = anyBucket.Subtract(x.unrestorableTimes)
 	}
 	restorable := make(restorableTimesByBucket)
@@ -126,9 +126,9 @@ func (v *verifier) findRestorable(headers []*archive.FullBackupHeader, tl *timel
 		if len(times) == 0 {
 			continue
 		}
-		backupUses := findBackupUses(v.fullBackups, headers, b)
+		backupUses := findRestoreStartingPoints(v.fullBackups, headers, b)
 		bucketSpans := times.Intersect(anyBucket)
-		for _, x := range v.losses {
+		for _, x := range v.logLosses {
 			bucketSpans = bucketSpans.Subtract(x.addUnrestorable(times, backupUses))
 		}
 		if last := backupUses[len(backupUses)-1]; last.backupIndex < 0 && b.RestoreStartedAt > 0 {
@@ -139,25 +139,25 @@ func (v *verifier) findRestorable(headers []*archive.FullBackupHeader, tl *timel
 	}
 	v.report.Buckets = restorable.reports(tl.buckets)
 	expected := archive.Union(archive.Span{End: v.latestRestorable}).Subtract(archive.Union(noBackup...))
-	for _, x := range v.losses {
+	for _, x := range v.logLosses {
 		if x.problemIndex < 0 {
 			expected = expected.Subtract(x.unrestorableTimes)
 		}
 	}
 	v.report.Restorable = expected
-	for _, x := range v.losses {
+	for _, x := range v.logLosses {
 		if x.problemIndex >= 0 {
 			v.report.Problems[x.problemIndex].UnrestorableTimes = expected.Intersect(x.unrestorableTimes)
 			v.report.Restorable = v.report.Restorable.Subtract(x.unrestorableTimes)
 		}
 	}
-	v.checkFullBackups(expected, tl.periods)
+	v.checkFullBackups(expected, tl.archivingPeriods)
 	v.checkRestorePoints()
 }
 
 // addUnrestorable finds the target times for which a restore of a bucket needs the missing part of
 // the log. It adds them to x.unrestorableTimes and returns them.
-func (x *logLoss) addUnrestorable(times archive.Spans, backupUses []backupUse) archive.Spans {
+func (x *logLoss) addUnrestorable(times archive.Spans, backupUses []restoreStartingPoint) archive.Spans {
 	times = times.Intersect(archive.Spans{x.affectedTimes}).Intersect(archive.Spans{{From: x.logSpan.From,
 		End: causal.MaxHLC}})
 	if len(times) == 0 {

@@ -34,9 +34,9 @@ type PrunePlan struct {
 	// Problems are the missing or damaged parts that make some of the retained times unrestorable.
 	Problems []Problem
 
-	inventory *inventory
-	logGaps   []archive.Span // periods whose log is missing
-	required  *requiredObjects
+	inventory     *inventory
+	logGaps       []archive.Span // periods whose log is missing
+	objectsToKeep *requiredObjects
 }
 
 // PlanPrune finds the objects that can be deleted, without modifying the archive. The retention
@@ -51,7 +51,7 @@ func (a *Archive) PlanPrune(ctx context.Context, cluster string, retention time.
 		return nil, err
 	}
 	p := &PrunePlan{Cluster: cluster, inventory: s,
-		NumRetained: len(s.logs) + len(s.packedLogs) + len(s.fullBackups) + len(s.metadata) + len(s.accessCopyObjects)}
+		NumRetained: len(s.logs) + len(s.alreadyMergedLogs) + len(s.fullBackups) + len(s.metadata) + len(s.accessCopyObjects)}
 	if err := s.excludeDamagedPacks(ctx); err != nil {
 		return nil, err
 	}
@@ -96,7 +96,7 @@ func (a *Archive) PlanPrune(ctx context.Context, cluster string, retention time.
 		p.BlockedReason = "the archive is incomplete, and no time can be restored from it (see starling backup verify)"
 		return p, nil
 	}
-	p.required = s.findRequirements(headers, tl.lifetimes, times)
+	p.objectsToKeep = s.findRequirements(headers, tl.lifetimes, times)
 	p.selectUnneeded(headers)
 	return p, nil
 }
@@ -130,30 +130,30 @@ func (p *PrunePlan) selectUnneeded(headers []*archive.FullBackupHeader) {
 	isOld := func(o Object) bool { return o.End <= cutoff && s.archive.opts.Now().Sub(o.Written) > MinRetention }
 	newest := newestFullBackups(headers)
 	for i, o := range s.fullBackups {
-		if isOld(o) && headers[i] != nil && !p.required.fullBackups[i] && !newest[i] {
+		if isOld(o) && headers[i] != nil && !p.objectsToKeep.fullBackups[i] && !newest[i] {
 			p.UnneededFullBackups = append(p.UnneededFullBackups, o)
 		}
 	}
 	// Keep the objects on both sides of a gap in the log. Without them, a restore might not notice
 	// the gap.
-	evidence := slices.DeleteFunc(p.logGaps, func(gap archive.Span) bool { return !p.required.logSpans.Overlaps(gap) })
-	needed := neededLogs(s.logs, archive.Union(append(evidence, p.required.logSpans...)...))
+	evidence := slices.DeleteFunc(p.logGaps, func(gap archive.Span) bool { return !p.objectsToKeep.logSpans.Overlaps(gap) })
+	needed := neededLogs(s.logs, archive.Union(append(evidence, p.objectsToKeep.logSpans...)...))
 	for i, o := range s.logs {
 		if isOld(o) && !needed[i] {
 			p.UnneededLogs = append(p.UnneededLogs, o)
 		}
 	}
-	for _, o := range s.packedLogs {
+	for _, o := range s.alreadyMergedLogs {
 		if isOld(o) {
 			p.UnneededLogs = append(p.UnneededLogs, o)
 		}
 	}
 	for i, o := range s.metadata {
-		if isOld(o) && !p.required.logSpans.Overlaps(metadataSpan(s.metadata, i)) {
+		if isOld(o) && !p.objectsToKeep.logSpans.Overlaps(restoreTimesUsingMetadata(s.metadata, i)) {
 			p.UnneededMetadata = append(p.UnneededMetadata, o)
 		}
 	}
-	for _, o := range s.unneededAccessCopies(p.required.logSpans) {
+	for _, o := range s.unneededAccessCopies(p.objectsToKeep.logSpans) {
 		if isOld(o) {
 			p.UnneededMetadata = append(p.UnneededMetadata, o)
 		}
@@ -178,7 +178,7 @@ func (p *PrunePlan) Apply(ctx context.Context) (numSkipped int, err error) {
 	}
 	s := p.inventory
 	before := s.coverage
-	if err := s.writeCoverage(ctx, s.coverage.Intersect(p.required.logSpans)); err != nil {
+	if err := s.writeCoverage(ctx, s.coverage.Intersect(p.objectsToKeep.logSpans)); err != nil {
 		return 0, err
 	}
 	// From here on, SetRule rejects any new restore point that needs the objects to be deleted,
@@ -212,8 +212,8 @@ func (p *PrunePlan) reassertCoverage(ctx context.Context) error {
 	}
 	// writeCoverage deletes the objects named in s.coverageNoteNames. Clear that list, because the
 	// existing notes may belong to a concurrent prune.
-	s.coverage, s.coverageNotes = current, nil
-	return s.writeCoverage(ctx, current.Intersect(p.required.logSpans))
+	s.coverage, s.coverageNoteNames = current, nil
+	return s.writeCoverage(ctx, current.Intersect(p.objectsToKeep.logSpans))
 }
 
 // writeCoverage records in the archive that the log is complete for the given time ranges. It
@@ -221,7 +221,7 @@ func (p *PrunePlan) reassertCoverage(ctx context.Context) error {
 // s.coverageNoteNames. If coverage spans all time, it writes no note, because an archive without one
 // counts as complete.
 func (s *inventory) writeCoverage(ctx context.Context, coverage archive.Spans) error {
-	if slices.Equal(coverage, s.coverage) && len(s.coverageNotes) < 2 {
+	if slices.Equal(coverage, s.coverage) && len(s.coverageNoteNames) < 2 {
 		return nil
 	}
 	var suffix [8]byte
@@ -235,7 +235,7 @@ func (s *inventory) writeCoverage(ctx context.Context, coverage archive.Spans) e
 			return err
 		}
 	}
-	for _, old := range s.coverageNotes {
+	for _, old := range s.coverageNoteNames {
 		if slices.Contains(notes, old) {
 			continue
 		}
@@ -243,7 +243,7 @@ func (s *inventory) writeCoverage(ctx context.Context, coverage archive.Spans) e
 			return err
 		}
 	}
-	s.coverage, s.coverageNotes = coverage, notes
+	s.coverage, s.coverageNoteNames = coverage, notes
 	return nil
 }
 

@@ -377,7 +377,7 @@ func TestFindBackupUses(t *testing.T) {
 			bases = append(bases, Object{Name: archive.Name{From: r.LowWatermark, End: r.End}})
 			heads = append(heads, &archive.FullBackupHeader{Buckets: []uint64{uint64(rng.IntN(2))}, Ranges: []archive.Range{r}})
 		}
-		all := findBackupUses(bases, heads, history.Bucket{ID: 1, Created: at(0)})
+		all := findRestoreStartingPoints(bases, heads, history.Bucket{ID: 1, Created: at(0)})
 		for now := range 45 {
 			want := make(map[int]bool)
 			for _, leaf := range []uint16{0, 20000, 40000, 65535} {

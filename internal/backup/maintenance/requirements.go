@@ -21,7 +21,7 @@ type requiredObjects struct {
 func (s *inventory) findRequirements(
 	headers []*archive.FullBackupHeader, lifetimes []bucketLifetime, times archive.Spans,
 ) *requiredObjects {
-	usesByBucket := make(map[history.Bucket][]backupUse)
+	usesByBucket := make(map[history.Bucket][]restoreStartingPoint)
 	n := &requiredObjects{fullBackups: make([]bool, len(s.fullBackups))}
 	log := slices.Clone(times)
 	for _, l := range lifetimes {
@@ -31,7 +31,7 @@ func (s *inventory) findRequirements(
 		}
 		b := l.Bucket
 		if usesByBucket[b] == nil {
-			usesByBucket[b] = findBackupUses(s.fullBackups, headers, b)
+			usesByBucket[b] = findRestoreStartingPoints(s.fullBackups, headers, b)
 		}
 		for _, u := range usesByBucket[b] {
 			for _, span := range bucketSpans.Intersect(archive.Spans{u.targetTimes}) {

@@ -143,7 +143,7 @@ func (a *Archive) checkRestorable(ctx context.Context, cluster string, at causal
 		return err
 	}
 	logStart := causal.MaxHLC
-	for _, l := range tl.periods {
+	for _, l := range tl.archivingPeriods {
 		if l.enabled && l.times.From < at && at <= l.times.End && l.logStart < at {
 			logStart = l.logStart
 		}

@@ -15,7 +15,7 @@ import (
 
 // restoreTimesUsingMetadata returns the range of restore target times that need the cluster
 // metadata object metadata[i]. metadata must be sorted by time.
-func metadataSpan(metadata []Object, i int) archive.Span {
+func restoreTimesUsingMetadata(metadata []Object, i int) archive.Span {
 	span := archive.Span{End: causal.MaxHLC}
 	if i > 0 {
 		span.From = metadata[i-1].End
@@ -43,12 +43,12 @@ type archivingPeriod struct {
 // timeline is the history of a cluster's buckets and archiving settings, built from its archived
 // metadata.
 type timeline struct {
-	clusterName     string
-	buckets         map[bucketKey]Bucket // each bucket's most recent metadata entry
-	lifetimes       []bucketLifetime
-	periods         []archivingPeriod
-	accessCopyNames []string      // object names of the snapshots of users and permissions
-	damagedTimes    archive.Spans // target times whose metadata is damaged
+	clusterName      string
+	buckets          map[bucketKey]Bucket // each bucket's most recent metadata entry
+	lifetimes        []bucketLifetime
+	archivingPeriods []archivingPeriod
+	accessCopyNames  []string      // object names of the snapshots of users and permissions
+	damagedTimes     archive.Spans // target times whose metadata is damaged
 	// restoreEnds has an entry for each bucket that was filled by a restore. The value is the time
 	// of the first metadata object that shows the restore as finished.
 	restoreEnds map[history.Bucket]causal.HLC
@@ -74,7 +74,7 @@ func (s *inventory) buildTimeline(ctx context.Context, wanted archive.Spans) (*t
 	var objects []Object
 	var indexes []int
 	for i, o := range s.metadata {
-		if wanted.Overlaps(metadataSpan(s.metadata, i)) {
+		if wanted.Overlaps(restoreTimesUsingMetadata(s.metadata, i)) {
 			objects, indexes = append(objects, o), append(indexes, i)
 		}
 	}
@@ -92,7 +92,7 @@ func (s *inventory) buildTimeline(ctx context.Context, wanted archive.Spans) (*t
 	var prev *Metadata
 	for n, t := range parsed {
 		if t == nil {
-			out.damagedTimes = archive.Union(append(out.damagedTimes, metadataSpan(s.metadata, indexes[n]))...)
+			out.damagedTimes = archive.Union(append(out.damagedTimes, restoreTimesUsingMetadata(s.metadata, indexes[n]))...)
 		} else {
 			var following *Metadata
 			if n+1 < len(parsed) {
@@ -108,7 +108,7 @@ func (s *inventory) buildTimeline(ctx context.Context, wanted archive.Spans) (*t
 // latestPossibleDropTime returns an upper bound on when b was dropped. later is the entry with the
 // same bucket name in a later version of the metadata. The result is causal.MaxHLC if that entry
 // does not show a drop.
-func droppedByTime(b, later Bucket) causal.HLC {
+func latestPossibleDropTime(b, later Bucket) causal.HLC {
 	switch {
 	case later.ID == b.ID:
 		return later.Dropped
@@ -122,7 +122,7 @@ func droppedByTime(b, later Bucket) causal.HLC {
 // previous and next versions of the metadata, and may be nil.
 func (t *timeline) add(metadata []Object, i int, d, prev, following *Metadata) {
 	t.clusterName, t.accessCopyNames = d.Cluster, append(t.accessCopyNames, d.AccessCopy)
-	times := metadataSpan(metadata, i)
+	times := restoreTimesUsingMetadata(metadata, i)
 	next := make(map[string]Bucket)
 	if following != nil {
 		for _, b := range following.Buckets {
@@ -137,7 +137,7 @@ func (t *timeline) add(metadata []Object, i int, d, prev, following *Metadata) {
 		// shows that the bucket was dropped, end the lifetime at the drop, but not before the time
 		// of metadata[i].
 		if later, ok := next[b.Name]; ok {
-			lifetime.End = min(lifetime.End, max(metadata[i].End, boundaryOrMax(droppedByTime(b, later))))
+			lifetime.End = min(lifetime.End, max(metadata[i].End, boundaryOrMax(latestPossibleDropTime(b, later))))
 		}
 		bucket := history.Bucket{ID: b.ID, Created: b.Created}
 		restored := max(lifetime.From, min(lifetime.End, boundaryOrMax(cmp.Or(b.RestoreStartedAt, causal.MaxHLC))))
@@ -156,11 +156,11 @@ func (t *timeline) add(metadata []Object, i int, d, prev, following *Metadata) {
 	}
 	if changed := d.ArchivingChangedAt.Boundary(); prev != nil && changed > times.From {
 		changed = min(changed, times.End)
-		t.periods = append(t.periods, archivingPeriod{archive.Span{From: times.From, End: changed},
+		t.archivingPeriods = append(t.archivingPeriods, archivingPeriod{archive.Span{From: times.From, End: changed},
 			prev.Archiving, prev.LogStart})
 		times.From = changed
 	}
-	t.periods = append(t.periods, archivingPeriod{times, d.Archiving, d.LogStart})
+	t.archivingPeriods = append(t.archivingPeriods, archivingPeriod{times, d.Archiving, d.LogStart})
 }
 
 // boundaryOrMax rounds h down to the last HLC timestamp of the previous second. It leaves

@@ -69,7 +69,7 @@ func (a *Archive) examine(ctx context.Context, cluster string, sampled func(name
 	}
 	s.deleted = make(map[archive.Name]bool)
 	r := &Report{Cluster: cluster}
-	for _, objects := range [][]Object{s.logs, s.packedLogs, s.fullBackups, s.metadata, s.accessCopyObjects} {
+	for _, objects := range [][]Object{s.logs, s.alreadyMergedLogs, s.fullBackups, s.metadata, s.accessCopyObjects} {
 		for _, o := range objects {
 			r.Objects++
 			r.Bytes += o.Size
@@ -137,16 +137,16 @@ func readData(o *archive.Object) error {
 // verifier holds the state of one examination of a cluster's archive.
 type verifier struct {
 	*inventory
-	report *Report
-	losses []*logLoss
-	gaps   []archive.Span // periods whose log is unexpectedly missing
+	report    *Report
+	logLosses []*logLoss
+	gaps      []archive.Span // periods whose log is unexpectedly missing
 }
 
 // assess fills in the report's problems and restorable times.
 func (v *verifier) assess(headers []*archive.FullBackupHeader, tl *timeline) {
-	v.recordGaps(v.history.Gaps(), tl.periods)
+	v.recordGaps(v.history.Gaps(), tl.archivingPeriods)
 	v.recordDamage()
-	v.recordUnarchived(tl.periods)
+	v.recordUnarchived(tl.archivingPeriods)
 	v.findRestorable(headers, tl)
 }
 
@@ -178,7 +178,7 @@ func (v *verifier) readLogs(ctx context.Context, check func(*archive.Object) err
 			damagedPacks[o.Process] = append(damagedPacks[o.Process], o)
 		}
 	}
-	originals := slices.DeleteFunc(slices.Clone(v.packedLogs), func(o Object) bool {
+	originals := slices.DeleteFunc(slices.Clone(v.alreadyMergedLogs), func(o Object) bool {
 		return !slices.ContainsFunc(damagedPacks[o.Process], func(p Object) bool {
 			return p.FirstNumber() <= o.FirstNumber() && o.Number <= p.Number
 		})

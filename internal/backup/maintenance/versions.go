@@ -135,7 +135,7 @@ func (a *Archive) findWronglyDeleted(
 func alwaysRetainedObjects(s *inventory, coverage archive.Spans) map[string]bool {
 	retained := make(map[string]bool)
 	for i, o := range s.metadata {
-		retained[o.Path()] = coverage.Overlaps(metadataSpan(s.metadata, i))
+		retained[o.Path()] = coverage.Overlaps(restoreTimesUsingMetadata(s.metadata, i))
 	}
 	if len(s.fullBackups) > 0 {
 		newest := slices.MinFunc(s.fullBackups, func(a, b Object) int {

@@ -39,7 +39,7 @@ func openDirectory(root string, o Options) (*Store, error) {
 			"archive %s: object lock is not supported for directories; "+
 				"use S3-compatible storage, or remove the object lock setting", root)
 	}
-	return (&dirBackend{root: root, timeout: stepTimeout, openRoot: os.OpenRoot}).store(), nil
+	return (&dirBackend{root: root, timeout: fsCallTimeout, openRoot: os.OpenRoot}).store(), nil
 }
 
 func (d *dirBackend) store() *Store {
@@ -47,7 +47,7 @@ func (d *dirBackend) store() *Store {
 }
 
 func (d *dirBackend) Create(ctx context.Context, name string, object io.Reader, size int64) error {
-	return d.wrapError(d.write(ctx, name, object, size, publishNew))
+	return d.wrapError(d.write(ctx, name, object, size, publishIfAbsent))
 }
 
 func (d *dirBackend) Replace(ctx context.Context, name string, object io.Reader, size int64) error {
@@ -77,7 +77,7 @@ func (d *dirBackend) wrapError(err error) error {
 // and calls first. All paths are resolved relative to the open root, so the operation stays on the
 // file system that was checked. On success, the caller must close the session.
 func (d *dirBackend) beginSession(ctx context.Context, first func(*fsSession, *os.Root) error) (*fsSession, error) {
-	if n := stuckSteps.add(d.root, 0); n >= maxStuckSteps {
+	if n := hungFSCalls.add(d.root, 0); n >= maxHungFSCalls {
 		return nil, fmt.Errorf("%w: the file system has not responded to %d earlier requests", ErrUnavailable, n)
 	}
 	s := &fsSession{ctx: ctx, root: d.root, timeout: d.timeout}
@@ -115,7 +115,7 @@ func (d *dirBackend) translateUnmountedError(err error) error {
 }
 
 func (d *dirBackend) Read(ctx context.Context, name string, from, size int64) (io.ReadCloser, error) {
-	r := &fileReader{d: d, offset: from}
+	r := &fileReader{backend: d, offset: from}
 	s, err := d.beginSession(ctx, func(s *fsSession, root *os.Root) (err error) {
 		// Without O_NONBLOCK, opening a FIFO waits for a writer.
 		if r.file, err = root.OpenFile(name, os.O_RDONLY|syscall.O_NONBLOCK, 0); err != nil {
@@ -144,11 +144,11 @@ func (d *dirBackend) Read(ctx context.Context, name string, from, size int64) (i
 // because a system call that has timed out keeps running (see fsSession) and may fill the buffer
 // later.
 type fileReader struct {
-	d                 *dirBackend
+	backend           *dirBackend
 	session           *fsSession
 	file              *os.File
 	offset, remaining int64 // the part of the range that has not been buffered
-	buffer, pending   []byte
+	buffer, unread    []byte
 	err               error
 }
 
@@ -156,7 +156,7 @@ type fileReader struct {
 // hang.
 func (r *fileReader) fill() error {
 	n, err := r.file.ReadAt(r.buffer[:min(r.remaining, chunkSize)], r.offset)
-	r.pending, r.offset, r.remaining = r.buffer[:n], r.offset+int64(n), r.remaining-int64(n)
+	r.unread, r.offset, r.remaining = r.buffer[:n], r.offset+int64(n), r.remaining-int64(n)
 	if errors.Is(err, io.EOF) {
 		r.remaining, err = 0, nil
 	}
@@ -165,17 +165,17 @@ func (r *fileReader) fill() error {
 
 // Read implements io.Reader.
 func (r *fileReader) Read(p []byte) (int, error) {
-	for r.err == nil && len(r.pending) == 0 {
+	for r.err == nil && len(r.unread) == 0 {
 		if r.remaining == 0 {
 			return 0, io.EOF
 		}
-		r.err = r.d.wrapError(r.session.do(r.fill))
+		r.err = r.backend.wrapError(r.session.do(r.fill))
 	}
 	if r.err != nil {
 		return 0, r.err
 	}
-	n := copy(p, r.pending)
-	r.pending = r.pending[n:]
+	n := copy(p, r.unread)
+	r.unread = r.unread[n:]
 	return n, nil
 }
 

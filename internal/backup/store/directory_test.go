@@ -101,7 +101,7 @@ func TestHungDirectory(t *testing.T) {
 			t.Errorf("canceled %s: %v", op, err)
 		}
 	}
-	for range maxStuckSteps { // the bound also holds if the store is reopened
+	for range maxHungFSCalls { // the bound also holds if the store is reopened
 		for op, err := range tryAll(t.Context(), hung(time.Millisecond)) {
 			if !errors.Is(err, ErrUnavailable) {
 				t.Fatalf("%s: %v", op, err)
@@ -109,13 +109,13 @@ func TestHungDirectory(t *testing.T) {
 		}
 	}
 	close(release)
-	for deadline := time.Now().Add(time.Minute); stuckSteps.add(root, 0) > 0; time.Sleep(time.Millisecond) {
+	for deadline := time.Now().Add(time.Minute); hungFSCalls.add(root, 0) > 0; time.Sleep(time.Millisecond) {
 		if time.Now().After(deadline) {
 			t.Fatal("abandoned steps did not finish")
 		}
 	}
-	if n := blocked.Load(); n != maxStuckSteps {
-		t.Errorf("%d calls were blocked, want %d", n, maxStuckSteps)
+	if n := blocked.Load(); n != maxHungFSCalls {
+		t.Errorf("%d calls were blocked, want %d", n, maxHungFSCalls)
 	}
 	if left, _ := os.ReadDir(filepath.Join(root, "log")); len(left) > 0 {
 		t.Errorf("abandoned writes left %v", left)

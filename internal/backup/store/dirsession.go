@@ -12,32 +12,32 @@ import (
 const (
 	// fsCallTimeout is how long one step (a short group of system calls) of a directory operation may
 	// block.
-	stepTimeout = 30 * time.Second
+	fsCallTimeout = 30 * time.Second
 	// cancelGracePeriod is how long a canceled operation waits for its running system calls. On a
 	// healthy file system they finish in that time, so the operation can clean up before it
 	// returns.
 	cancelGracePeriod = 250 * time.Millisecond
 	// maxHungFSCalls limits the steps (see fsSession) that have timed out but are still blocked in a
 	// system call. Once an archive directory has this many, new operations on it fail immediately.
-	maxStuckSteps = 32
+	maxHungFSCalls = 32
 )
 
 // hungFSCalls counts, for each archive directory, the goroutines that timed out and are still
 // blocked in a file system call. Each one occupies a thread. The count is global because callers
 // reopen a store that has failed, which would reset a per-store count.
-var stuckSteps = counterMap{n: make(map[string]int)}
+var hungFSCalls = counterMap{counts: make(map[string]int)}
 
 type counterMap struct {
-	mu sync.Mutex
-	n  map[string]int
+	mu     sync.Mutex
+	counts map[string]int
 }
 
 func (c *counterMap) add(key string, delta int) int {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	n := c.n[key] + delta
-	if c.n[key] = n; n == 0 {
-		delete(c.n, key)
+	n := c.counts[key] + delta
+	if c.counts[key] = n; n == 0 {
+		delete(c.counts, key)
 	}
 	return n
 }
@@ -84,7 +84,7 @@ func (s *fsSession) runStep(timeout time.Duration, step func() error) error {
 		case result <- err:
 		case <-abandoned:
 			s.cleanUp()
-			stuckSteps.add(s.root, -1)
+			hungFSCalls.add(s.root, -1)
 		}
 	}()
 	timer := time.NewTimer(timeout)
@@ -101,7 +101,7 @@ func (s *fsSession) runStep(timeout time.Duration, step func() error) error {
 			if err := s.ctx.Err(); err != nil {
 				s.endErr = fmt.Errorf("%w: the file system did not respond: %w", ErrUnavailable, err)
 			}
-			stuckSteps.add(s.root, 1)
+			hungFSCalls.add(s.root, 1)
 			close(abandoned)
 			return s.endErr
 		}

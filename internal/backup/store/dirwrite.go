@@ -94,7 +94,7 @@ func (w *fileWriter) Write(p []byte) (n int, err error) {
 // publishIfAbsent gives a temporary file its name, unless that name is taken. Unlike a rename, a hard
 // link never replaces a file. On file systems without hard links, such as FAT and some SMB shares,
 // the check and the rename are separate steps.
-func publishNew(root *os.Root, temp, name string) error {
+func publishIfAbsent(root *os.Root, temp, name string) error {
 	linkErr := root.Link(temp, name)
 	if linkErr == nil {
 		return nil

@@ -16,7 +16,7 @@ var errReplaced = errors.New("the object was replaced while it was being read")
 // readVersion reads at most size bytes of an object, starting at from. An empty version selects the
 // current one.
 func (b *s3Backend) readVersion(ctx context.Context, name, version string, from, size int64) (io.ReadCloser, error) {
-	r := &resumingReader{b: b, retrier: b.newRetrier(ctx), name: name, version: version, offset: from, end: from + size}
+	r := &resumingReader{backend: b, retrier: b.newRetrier(ctx), name: name, version: version, offset: from, end: from + size}
 	if size <= 0 {
 		return r, nil
 	}
@@ -30,7 +30,7 @@ func (b *s3Backend) readVersion(ctx context.Context, name, version string, from,
 // rest of the range on the condition that the object's ETag is unchanged. It returns io.EOF only at
 // the end of the range or of the object, and never returns io.ErrUnexpectedEOF.
 type resumingReader struct {
-	b             *s3Backend
+	backend       *s3Backend
 	retrier       *retrier
 	name, version string
 	etag          string
@@ -51,7 +51,7 @@ func (r *resumingReader) openRemainingRange(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	body, info, header, err := minio.Core{Client: r.b.client}.GetObject(ctx, r.b.bucket, r.b.prefix+r.name, o)
+	body, info, header, err := minio.Core{Client: r.backend.client}.GetObject(ctx, r.backend.bucket, r.backend.prefix+r.name, o)
 	switch status := minio.ToErrorResponse(err).StatusCode; {
 	case status == http.StatusRequestedRangeNotSatisfiable && !r.endKnown:
 		r.end = r.offset // the object ends before the range
@@ -98,7 +98,7 @@ func (r *resumingReader) Read(p []byte) (n int, err error) {
 		case r.err != nil:
 			return 0, r.err
 		case r.body == nil:
-			r.err = r.b.wrapError(r.retrier.run(r.openRemainingRange))
+			r.err = r.backend.wrapError(r.retrier.run(r.openRemainingRange))
 		default:
 			n = r.receive(p)
 		}
@@ -121,7 +121,7 @@ func (r *resumingReader) receive(p []byte) int {
 	if r.receivedData && !errors.Is(err, errStalled) {
 		r.retrier.resetBackoff()
 	}
-	r.err = r.b.wrapError(r.retrier.wait(fmt.Errorf("connection lost while reading %s: %w", r.name, err)))
+	r.err = r.backend.wrapError(r.retrier.wait(fmt.Errorf("connection lost while reading %s: %w", r.name, err)))
 	return n
 }
 

@@ -118,9 +118,9 @@ func (b *s3Backend) retry(ctx context.Context, request func(context.Context) err
 
 // retrier holds the retry state of one operation. It uses exponential backoff with jitter.
 type retrier struct {
-	b       *s3Backend
-	ctx     context.Context
-	timeout time.Duration
+	backend      *s3Backend
+	ctx          context.Context
+	stallTimeout time.Duration
 	// The remaining fields describe the failures since the operation last made progress.
 	// credentialsReloaded is set if the credentials were reloaded in that time.
 	failures            int
@@ -130,9 +130,9 @@ type retrier struct {
 }
 
 func (b *s3Backend) newRetrier(ctx context.Context) *retrier {
-	r := &retrier{b: b, ctx: ctx, timeout: b.policy.stallTimeout}
+	r := &retrier{backend: b, ctx: ctx, stallTimeout: b.policy.stallTimeout}
 	if isFailFast(ctx) {
-		r.timeout = cmp.Or(time.Duration(b.failFastTimeout.Load()), b.policy.shortStallTimeout)
+		r.stallTimeout = cmp.Or(time.Duration(b.failFastTimeout.Load()), b.policy.shortStallTimeout)
 	}
 	return r
 }
@@ -140,19 +140,19 @@ func (b *s3Backend) newRetrier(ctx context.Context) *retrier {
 func (r *retrier) run(request func(context.Context) error) error {
 	for {
 		start := time.Now()
-		ctx := withStallTimeout(r.ctx, r.timeout)
-		used, err := r.b.credentials.ensureValid(ctx)
+		ctx := withStallTimeout(r.ctx, r.stallTimeout)
+		used, err := r.backend.credentials.ensureValid(ctx)
 		if err == nil {
 			err = request(ctx)
 		}
 		if err == nil {
-			if isFailFast(r.ctx) && time.Since(start) < r.b.policy.shortStallTimeout {
-				r.b.failFastTimeout.Store(0)
+			if isFailFast(r.ctx) && time.Since(start) < r.backend.policy.shortStallTimeout {
+				r.backend.failFastTimeout.Store(0)
 			}
 			return nil
 		}
 		if rejectsCredentials(err) && !r.credentialsReloaded {
-			if r.credentialsReloaded = true; r.b.credentials.reloadRejected(ctx, used) {
+			if r.credentialsReloaded = true; r.backend.credentials.reloadRejected(ctx, used) {
 				continue
 			}
 		}
@@ -175,7 +175,7 @@ func (r *retrier) wait(cause error) error {
 	if err := r.ctx.Err(); err != nil {
 		return err
 	}
-	p, kind := r.b.policy, classify(cause)
+	p, kind := r.backend.policy, classify(cause)
 	if kind == permanent {
 		return cause
 	}
@@ -184,15 +184,15 @@ func (r *retrier) wait(cause error) error {
 	}
 	stalled := errors.Is(cause, errStalled)
 	if stalled {
-		r.timeout = min(2*r.timeout, p.maxStallTimeout)
+		r.stallTimeout = min(2*r.stallTimeout, p.maxStallTimeout)
 	}
 	budget := p.retryBudget
 	// If the endpoint has never responded, its address is probably wrong.
-	if kind == maybeTransient || isFailFast(r.ctx) || !r.b.transport.everResponded.Load() {
+	if kind == maybeTransient || isFailFast(r.ctx) || !r.backend.transport.everResponded.Load() {
 		budget = p.shortRetryBudget
 	}
 	if stalled && isFailFast(r.ctx) {
-		r.b.failFastTimeout.Store(int64(r.timeout))
+		r.backend.failFastTimeout.Store(int64(r.stallTimeout))
 		budget = 0
 	}
 	// Spend at most half of the time until the deadline on retries. The caller needs the rest to

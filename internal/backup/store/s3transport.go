@@ -85,7 +85,7 @@ func (t *stallDetectingTransport) RoundTrip(req *http.Request) (*http.Response, 
 	w.timer = time.AfterFunc(w.timeout, func() { w.cancel(errStalled) })
 	req = req.WithContext(w.ctx)
 	if req.Body != nil && req.Body != http.NoBody {
-		req.Body = &watchedRequestBody{ReadCloser: req.Body, w: w}
+		req.Body = &watchedRequestBody{ReadCloser: req.Body, watchdog: w}
 	}
 	resp, err := t.next.RoundTrip(req)
 	w.requestDone.Store(true)
@@ -96,7 +96,7 @@ func (t *stallDetectingTransport) RoundTrip(req *http.Request) (*http.Response, 
 		return nil, err
 	}
 	t.everResponded.Store(true)
-	resp.Body = &watchedResponseBody{ReadCloser: resp.Body, w: w}
+	resp.Body = &watchedResponseBody{ReadCloser: resp.Body, watchdog: w}
 	return resp, nil
 }
 
@@ -122,19 +122,19 @@ func (w *watchdog) translateError(err error) error {
 // watchedRequestBody restarts the watchdog's timer whenever an upload makes progress.
 type watchedRequestBody struct {
 	io.ReadCloser
-	w     *watchdog
-	bytes int64
+	watchdog  *watchdog
+	bytesSent int64
 }
 
 // Read implements io.Reader. net/http calls it only after the connection has accepted the previous
 // bytes, so each call counts as progress and restarts the timer.
 func (r *watchedRequestBody) Read(p []byte) (int, error) {
-	if !r.w.requestDone.Load() {
-		r.w.timer.Stop()
+	if !r.watchdog.requestDone.Load() {
+		r.watchdog.timer.Stop()
 	}
 	n, err := r.ReadCloser.Read(p)
-	if r.bytes += int64(n); !r.w.requestDone.Load() {
-		r.w.timer.Reset(r.w.timeout + time.Duration(min(r.bytes, maxInFlightBytes))*time.Second/minUploadBytesPerSecond)
+	if r.bytesSent += int64(n); !r.watchdog.requestDone.Load() {
+		r.watchdog.timer.Reset(r.watchdog.timeout + time.Duration(min(r.bytesSent, maxInFlightBytes))*time.Second/minUploadBytesPerSecond)
 	}
 	return n, err
 }
@@ -142,7 +142,7 @@ func (r *watchedRequestBody) Read(p []byte) (int, error) {
 // watchedResponseBody runs the watchdog's timer while a Read waits for the server.
 type watchedResponseBody struct {
 	io.ReadCloser
-	w *watchdog
+	watchdog *watchdog
 	// bytes counts the bytes received, and waited is the time spent blocked in Read. Both are reset
 	// when bytes reaches minProgressBytes.
 	bytes  int
@@ -152,21 +152,21 @@ type watchedResponseBody struct {
 // Read implements io.Reader.
 func (r *watchedResponseBody) Read(p []byte) (int, error) {
 	start := time.Now()
-	r.w.timer.Reset(r.w.timeout - r.waited)
+	r.watchdog.timer.Reset(r.watchdog.timeout - r.waited)
 	n, err := r.ReadCloser.Read(p)
-	r.w.timer.Stop()
+	r.watchdog.timer.Stop()
 	r.waited += time.Since(start)
 	if r.bytes += n; r.bytes >= minProgressBytes {
 		r.bytes, r.waited = 0, 0
 	}
 	if err != nil && !errors.Is(err, io.EOF) {
-		err = r.w.translateError(err)
+		err = r.watchdog.translateError(err)
 	}
 	return n, err
 }
 
 // Close implements io.Closer.
 func (r *watchedResponseBody) Close() error {
-	defer r.w.cancel(nil)
+	defer r.watchdog.cancel(nil)
 	return r.ReadCloser.Close()
 }

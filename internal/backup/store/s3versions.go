@@ -14,11 +14,11 @@ import (
 )
 
 // bucketVersions implements Versions for S3.
-type bucketVersions struct{ b *s3Backend }
+type bucketVersions struct{ backend *s3Backend }
 
 // Read implements Versions.
 func (v bucketVersions) Read(ctx context.Context, name, id string, from, size int64) (io.ReadCloser, error) {
-	return v.b.readVersion(ctx, name, id, from, size)
+	return v.backend.readVersion(ctx, name, id, from, size)
 }
 
 // List implements Versions. It ignores delete markers, which some servers list out of order. It
@@ -26,7 +26,7 @@ func (v bucketVersions) Read(ctx context.Context, name, id string, from, size in
 // last object name that was yielded.
 func (v bucketVersions) List(ctx context.Context, prefix string) iter.Seq2[Version, error] {
 	return func(yield func(Version, error) bool) {
-		b, r := v.b, v.b.newRetrier(ctx)
+		b, r := v.backend, v.backend.newRetrier(ctx)
 		o := minio.ListObjectsOptions{Prefix: b.prefix + prefix, Recursive: true, WithVersions: true}
 		flush := func(group []Version) bool {
 			for _, version := range group {

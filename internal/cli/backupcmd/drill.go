@@ -60,7 +60,7 @@ even if the cluster that ran the drills no longer exists.`,
 			}
 			t := render.NewTable("STARTED", "DRILL", "LOSS", "RESTORE", "BYTES", "GAP", "RESULT").AlignRight(4)
 			for _, d := range drills {
-				t.Add(drillRow(d)...)
+				t.Add(drillTableRow(d)...)
 			}
 			t.Write(env.Stdout, nil)
 			return nil
@@ -84,7 +84,7 @@ func dropTempBucket(ctx context.Context, c *client.Client, bucket string) error 
 		shellquote.Positional(bucket), err)
 }
 
-func drillRow(d client.Drill) []any {
+func drillTableRow(d client.Drill) []any {
 	began := "-"
 	if !d.Began.IsZero() {
 		began = render.FormatTimeSeconds(d.Began)
@@ -123,9 +123,9 @@ func showDrillReport(env *cmdenv.Env, d client.Drill) error {
 	}
 	if r := d.Restore; r != nil {
 		line("bucket", "%s as of %s", humanize.Printable([]byte(r.Bucket)), render.FormatTimeSeconds(r.At))
-		line("loss", "%s%s", formatMeasuredDuration(r.Loss), objectiveSuffix(r.RPO))
+		line("loss", "%s%s", formatMeasuredDuration(r.Loss), recoveryObjectiveSuffix(r.RPO))
 		line("restore", "took %s for %s (%d items)%s",
-			formatMeasuredDuration(r.Took), humanize.Bytes(uint64(r.Bytes)), r.Items, objectiveSuffix(r.RTO))
+			formatMeasuredDuration(r.Took), humanize.Bytes(uint64(r.Bytes)), r.Items, recoveryObjectiveSuffix(r.RTO))
 		line("compared",
 			"%d items, of which %d differ from the originals; skipped %d items that changed after the restore point",
 			r.Compared, r.Different, r.Changed)
@@ -165,7 +165,7 @@ func drillSummary(d client.Drill) string {
 
 // showRecoveryObjectives prints each bucket's recovery point and recovery time objectives (RPO and
 // RTO) next to the measured values.
-func showObjectives(env *cmdenv.Env, objectives []client.RecoveryWish) {
+func showRecoveryObjectives(env *cmdenv.Env, objectives []client.RecoveryWish) {
 	if len(objectives) == 0 {
 		return
 	}
@@ -188,7 +188,7 @@ func showObjectives(env *cmdenv.Env, objectives []client.RecoveryWish) {
 	t.Write(env.Stdout, nil)
 }
 
-func objectiveSuffix(objective time.Duration) string {
+func recoveryObjectiveSuffix(objective time.Duration) string {
 	if objective == 0 {
 		return ""
 	}

@@ -23,7 +23,7 @@ func (d *restoreDrill) compareWithOriginal(ctx context.Context) error {
 		}
 		bar.SetRows(int64(100*page.Progress), int(d.report.Compared))
 	}
-	return d.compareMarkers(ctx)
+	return d.checkRestoredMarkerItems(ctx)
 }
 
 // comparePage compares items of the original bucket with their restored copies.
@@ -80,7 +80,7 @@ func itemKeys(items []client.Item) []client.Key {
 
 // checkRestoredMarkerItems looks up the drill's two test items (see writeMarkerItems) in the restored
 // bucket. The item that was deleted must be absent, and the other must exist.
-func (d *restoreDrill) compareMarkers(ctx context.Context) error {
+func (d *restoreDrill) checkRestoredMarkerItems(ctx context.Context) error {
 	found := d.c.BatchGet(ctx, d.tempBucket, d.markerKeys[:])
 	for _, f := range found {
 		if f.Err != nil {

@@ -131,7 +131,7 @@ func (d *restoreDrill) run(ctx context.Context) (err error) {
 	d.tempBucket = fmt.Sprintf("drill-restore-%s-%08x",
 		d.startTime.UTC().Format(archive.DrillBucketTimeLayout), rand.Uint32())
 	defer func() { err = errors.Join(err, d.cleanUp(ctx)) }()
-	written, err := d.writeMarkers(ctx)
+	written, err := d.writeMarkerItems(ctx)
 	if err != nil {
 		return err
 	}
@@ -199,7 +199,7 @@ func (d *restoreDrill) checkPreconditions(ctx context.Context) error {
 // writeMarkerItems writes two test items (markers) to the bucket and deletes one of them again. A
 // correct restore includes the remaining marker but not the deleted marker. writeMarkerItems returns
 // the cluster's timestamp of the last write.
-func (d *restoreDrill) writeMarkers(ctx context.Context) (time.Time, error) {
+func (d *restoreDrill) writeMarkerItems(ctx context.Context) (time.Time, error) {
 	partition := "starling-drill/" + d.tempBucket
 	d.markerKeys = [2]client.Key{client.NewKey(partition, "deleted"), client.NewKey(partition, "written")}
 	value, ttl := []byte("written by starling drill restore"), client.TTL(markerTTL)

@@ -40,7 +40,7 @@ status would report a problem afterward.`,
 				return err
 			}
 			env.Notef("The full backup is complete.")
-			return backupStatus(ctx, env, c)
+			return runBackupStatus(ctx, env, c)
 		}),
 	}
 }

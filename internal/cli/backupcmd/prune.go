@@ -80,7 +80,7 @@ type jsonPrunePlan struct {
 	Kept    int                 `json:"objects_kept"`
 	Objects []jsonArchiveObject `json:"not_needed"`
 	// Problems lists archive damage that makes some of the retained times unrestorable.
-	Problems []jsonProblem `json:"problems,omitempty"`
+	Problems []jsonArchiveProblem `json:"problems,omitempty"`
 }
 
 type jsonArchiveObject struct {
@@ -101,7 +101,7 @@ func showPrunePlans(env *cmdenv.Env, plans []*maintenance.PrunePlan, apply bool)
 				render.FormatTimeSeconds(p.Latest.Next().Time())
 		}
 		for _, x := range p.Problems {
-			j.Problems = append(j.Problems, jsonProblem{x.Description, timeRangesJSON(x.UnrestorableTimes)})
+			j.Problems = append(j.Problems, jsonArchiveProblem{x.Description, timeRangesJSON(x.UnrestorableTimes)})
 		}
 		for _, o := range slices.Concat(p.UnneededFullBackups, p.UnneededLogs, p.UnneededMetadata) {
 			j.Objects = append(j.Objects, jsonArchiveObject{p.Cluster + "/" + o.Path(), o.Size})

@@ -47,14 +47,14 @@ func awaitRestoreAndReportMissing(
 	if err != nil {
 		return err
 	}
-	reportRestoreFindings(env, plan, b.RestoreMissing)
+	reportNewArchiveProblems(env, plan, b.RestoreMissing)
 	plan.Bucket.Restoring = false
 	return nil
 }
 
 // reportNewArchiveProblems prints the archive problems that the nodes found during a restore, and
 // adds them to plan. It skips the problems that plan.Missing already lists.
-func reportRestoreFindings(env *cmdenv.Env, plan *client.Restoration, found []string) {
+func reportNewArchiveProblems(env *cmdenv.Env, plan *client.Restoration, found []string) {
 	name := humanize.Printable([]byte(plan.Bucket.Name))
 	// LaterStateNotice warns that a transaction may be restored only in part. Nodes list it among
 	// the missing parts although the archive is intact, so move it to the warnings.

@@ -18,7 +18,7 @@ func TestLaterStateIsNotDamage(t *testing.T) {
 		var out strings.Builder
 		var plan client.Restoration
 		env := &cmdenv.Env{Streams: cmdenv.Streams{Err: &out}, Stdout: bufio.NewWriter(io.Discard)}
-		reportRestoreFindings(env, &plan, slices.Concat(notice, missing))
+		reportNewArchiveProblems(env, &plan, slices.Concat(notice, missing))
 		if got := out.String(); strings.Count(got, backup.LaterStateNotice) != 1 ||
 			strings.Contains(got, "the archive is incomplete") != (missing != nil) {
 			t.Errorf("with the missing parts %q, the output is %q", missing, got)

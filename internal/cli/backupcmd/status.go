@@ -37,12 +37,12 @@ recovery time objective (see --rpo and --rto of starling bucket create).`,
   starling backup status -o json`,
 		Args: cobra.NoArgs,
 		RunE: env.ClientRunE(func(ctx context.Context, c *client.Client, _ []string) error {
-			return backupStatus(ctx, env, c)
+			return runBackupStatus(ctx, env, c)
 		}),
 	}
 }
 
-func backupStatus(ctx context.Context, env *cmdenv.Env, c *client.Client) error {
+func runBackupStatus(ctx context.Context, env *cmdenv.Env, c *client.Client) error {
 	archive, err := c.CheckArchive(ctx, client.Timeout(cmp.Or(env.Timeout, archiveCheckTimeout)))
 	if err != nil {
 		return err
@@ -53,7 +53,7 @@ func backupStatus(ctx context.Context, env *cmdenv.Env, c *client.Client) error 
 	} else {
 		showArchiveStatus(env, archive)
 	}
-	if err == nil && !isHealthy(archive) {
+	if err == nil && !isBackupHealthy(archive) {
 		err = &cmdenv.SilentError{Code: cmdenv.ExitCheckFailed}
 	}
 	return err
@@ -62,7 +62,7 @@ func backupStatus(ctx context.Context, env *cmdenv.Env, c *client.Client) error 
 // isBackupHealthy reports whether backups are healthy: neither the archive check nor any node
 // reports a problem, the data loss window (archive.Loss) is at most doctor.MaxBackupLag, and all
 // recovery objectives are met.
-func isHealthy(archive *client.Archive) bool {
+func isBackupHealthy(archive *client.Archive) bool {
 	if check := archive.Check; check != nil && (check.Problem != "" || check.Error != "" || check.Time.IsZero()) {
 		return false
 	}
@@ -113,7 +113,7 @@ func showArchiveStatus(env *cmdenv.Env, archive *client.Archive) {
 	}
 	fmt.Fprintln(env.Stdout)
 	t.Write(env.Stdout, nil)
-	showObjectives(env, archive.Wishes)
+	showRecoveryObjectives(env, archive.Wishes)
 	showRestores(env, archive.Restores)
 }
 

@@ -74,17 +74,17 @@ type jsonTimeRange struct {
 }
 
 type jsonVerifyReport struct {
-	Cluster    string          `json:"cluster"`
-	ID         string          `json:"cluster_id"`
-	Objects    int             `json:"objects"`
-	Bytes      int64           `json:"bytes"`
-	Restorable []jsonTimeRange `json:"restorable"`
-	Problems   []jsonProblem   `json:"problems"`
+	Cluster    string               `json:"cluster"`
+	ID         string               `json:"cluster_id"`
+	Objects    int                  `json:"objects"`
+	Bytes      int64                `json:"bytes"`
+	Restorable []jsonTimeRange      `json:"restorable"`
+	Problems   []jsonArchiveProblem `json:"problems"`
 }
 
 // jsonArchiveProblem describes missing or damaged objects in an archive. Lost lists the time ranges
 // that cannot be restored as a result.
-type jsonProblem struct {
+type jsonArchiveProblem struct {
 	Problem string          `json:"problem"`
 	Lost    []jsonTimeRange `json:"not_restorable"`
 }
@@ -104,10 +104,10 @@ func showVerifyReports(env *cmdenv.Env, reports []*maintenance.Report) error {
 	for i, r := range reports {
 		out[i] = jsonVerifyReport{
 			r.ClusterName, r.Cluster, r.Objects, r.Bytes, timeRangesJSON(r.Restorable),
-			make([]jsonProblem, len(r.Problems)),
+			make([]jsonArchiveProblem, len(r.Problems)),
 		}
 		for j, p := range r.Problems {
-			out[i].Problems[j] = jsonProblem{p.Description, timeRangesJSON(p.UnrestorableTimes)}
+			out[i].Problems[j] = jsonArchiveProblem{p.Description, timeRangesJSON(p.UnrestorableTimes)}
 			found = true
 		}
 	}

@@ -30,17 +30,17 @@ type benchFlags struct {
 	consistency  cmdflag.Consistency
 	workload     string
 	distribution string
-	items        uint64
+	numItems     uint64
 	valueBytes   int
 	numWorkers   int
 	connections  int
 	duration     time.Duration
 	warmup       time.Duration
-	rate         float64
+	opsPerSecond float64
 	// fixedIntervals starts operations at fixed intervals instead of random ones.
 	fixedIntervals    bool
 	replicationFactor int
-	conflict          string
+	conflictPolicy    string
 	loadOnly          bool
 	skipLoad          bool
 	seed              uint64
@@ -92,19 +92,19 @@ Ctrl-C prints the results so far. The exit code is 1 after Ctrl-C or if --max-er
 	flags.StringVar(&f.workload, "workload", "a", "YCSB workload to run, identified by its letter")
 	flags.StringVar(&f.distribution, "distribution", "",
 		"key distribution: zipfian, uniform or latest (default: set by the workload)")
-	flags.Uint64Var(&f.items, "items", 100_000, "number of items to load before the run")
+	flags.Uint64Var(&f.numItems, "items", 100_000, "number of items to load before the run")
 	flags.IntVar(&f.valueBytes, "value-bytes", 1024, "size of each value in bytes")
 	flags.IntVar(&f.numWorkers, "clients", 64, "number of concurrent workers, each with one operation in flight")
 	flags.IntVar(&f.connections, "connections", 1, "number of connection pools that the workers share")
 	flags.DurationVar(&f.duration, "duration", 30*time.Second, "duration of the measured run")
 	flags.DurationVar(&f.warmup, "warmup", 5*time.Second, "how long to run the workload before measuring")
-	flags.Float64Var(&f.rate, "rate", 0, "operations to start per second (0 means no limit)")
+	flags.Float64Var(&f.opsPerSecond, "rate", 0, "operations to start per second (0 means no limit)")
 	flags.BoolVar(&f.fixedIntervals, "even", false,
 		"with --rate, start operations at fixed rather than random intervals")
 	flags.StringVarP(&f.bucket, "bucket", "b", "bench", "bucket to use; created if it does not exist")
 	flags.IntVarP(&f.replicationFactor, "replicas", "n", 0,
 		"replication factor (default: 3 or the number of nodes, whichever is smaller)")
-	flags.StringVar(&f.conflict, "conflict", "",
+	flags.StringVar(&f.conflictPolicy, "conflict", "",
 		"conflict policy of a new bucket: lww, siblings or linearizable (default lww)")
 	flags.BoolVar(&f.loadOnly, "load-only", false, "load the items and exit without running the workload")
 	flags.BoolVar(&f.skipLoad, "skip-load", false, "reuse the items loaded by an earlier run with the same --items "+
@@ -136,8 +136,8 @@ func WorkloadCompletions() (out []string) {
 
 func (f *benchFlags) validate() error {
 	switch {
-	case f.items < 1:
-		return cmdenv.Usagef("invalid --items %d: must be at least 1", f.items)
+	case f.numItems < 1:
+		return cmdenv.Usagef("invalid --items %d: must be at least 1", f.numItems)
 	case f.valueBytes < 0 || f.valueBytes > maxBenchValueBytes:
 		return cmdenv.Usagef("invalid --value-bytes %d: must be 0 to %d", f.valueBytes, maxBenchValueBytes)
 	case f.numWorkers < 1 || f.numWorkers > maxBenchWorkers:
@@ -148,9 +148,9 @@ func (f *benchFlags) validate() error {
 		return cmdenv.Usagef("invalid --duration %v: must be positive", f.duration)
 	case f.warmup < 0:
 		return cmdenv.Usagef("invalid --warmup %v: must not be negative", f.warmup)
-	case !(f.rate >= 0 && f.rate <= 1e6):
-		return cmdenv.Usagef("invalid --rate %g: must be from 0 to 1000000", f.rate)
-	case f.fixedIntervals && f.rate == 0:
+	case !(f.opsPerSecond >= 0 && f.opsPerSecond <= 1e6):
+		return cmdenv.Usagef("invalid --rate %g: must be from 0 to 1000000", f.opsPerSecond)
+	case f.fixedIntervals && f.opsPerSecond == 0:
 		return cmdenv.Usagef("--even requires --rate")
 	case !(f.maxErrorFraction >= 0 && f.maxErrorFraction <= 1):
 		return cmdenv.Usagef("invalid --max-errors %g: must be a fraction from 0 to 1", f.maxErrorFraction)
@@ -168,13 +168,13 @@ type benchRun struct {
 	flags    *benchFlags
 	workload bench.Workload
 	// distribution is the workload's key distribution, unless --distribution overrides it.
-	distribution bench.Distribution
-	conflict     client.Conflict
-	readOpts     []client.CallOption
-	writeOpts    []client.CallOption
-	updateOpts   []client.CallOption
-	items        *bench.KeySpace
-	values       *bench.ValueGenerator
+	distribution   bench.Distribution
+	conflictPolicy client.Conflict
+	readOpts       []client.CallOption
+	writeOpts      []client.CallOption
+	updateOpts     []client.CallOption
+	keySpace       *bench.KeySpace
+	values         *bench.ValueGenerator
 
 	clients []*client.Client
 	bucket  client.Bucket
@@ -194,7 +194,7 @@ func newBenchRun(env *cmdenv.Env, f *benchFlags) (*benchRun, error) {
 	b.distribution = b.workload.Distribution
 	if err := cmp.Or(
 		cmdflag.ParseIfSet(&b.distribution, "--distribution", f.distribution, bench.ParseDistribution),
-		cmdflag.ParseIfSet(&b.conflict, "--conflict", f.conflict, client.ParseConflict),
+		cmdflag.ParseIfSet(&b.conflictPolicy, "--conflict", f.conflictPolicy, client.ParseConflict),
 	); err != nil {
 		return nil, err
 	}
@@ -209,7 +209,7 @@ func newBenchRun(env *cmdenv.Env, f *benchFlags) (*benchRun, error) {
 	}
 	// The last argument of NewKeySpace identifies this benchmark run in the keys that it inserts.
 	// It is random rather than derived from --seed, so that every run inserts new items.
-	if b.items, err = bench.NewKeySpace(f.items, b.workload.UsesSortKeys, mathrand.Uint64()); err != nil {
+	if b.keySpace, err = bench.NewKeySpace(f.numItems, b.workload.UsesSortKeys, mathrand.Uint64()); err != nil {
 		return nil, err
 	}
 	b.values = bench.NewValueGenerator(f.valueBytes, f.seed)
@@ -273,8 +273,8 @@ func (b *benchRun) close() (err error) {
 
 func (b *benchRun) measure(ctx context.Context, report *benchReport) error {
 	runner, err := bench.NewRunner(bench.Options{
-		Workload: b.workload, Distribution: b.distribution, Items: b.items, Values: b.values,
-		Workers: b.flags.numWorkers, Rate: b.flags.rate, EvenArrivals: b.flags.fixedIntervals, Seed: b.flags.seed,
+		Workload: b.workload, Distribution: b.distribution, Items: b.keySpace, Values: b.values,
+		Workers: b.flags.numWorkers, Rate: b.flags.opsPerSecond, EvenArrivals: b.flags.fixedIntervals, Seed: b.flags.seed,
 		Do: b.executeOp, ErrorKind: benchErrorKind,
 	})
 	if err != nil {

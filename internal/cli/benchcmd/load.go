@@ -46,7 +46,7 @@ func (b *benchRun) ensureBucket(ctx context.Context) error {
 	}
 	if found != nil {
 		if b.flags.replicationFactor != 0 && b.flags.replicationFactor != found.N ||
-			b.conflict != client.ConflictDefault && b.conflict != found.Conflict {
+			b.conflictPolicy != client.ConflictDefault && b.conflictPolicy != found.Conflict {
 			return fmt.Errorf("bench: %w: %s has N=%d and %s; choose another --bucket",
 				client.ErrBucketExists, name, found.N, render.ConflictName(found.Conflict))
 		}
@@ -56,7 +56,7 @@ func (b *benchRun) ensureBucket(ctx context.Context) error {
 	if b.flags.skipLoad {
 		return fmt.Errorf("bench: %w %s: run bench without --skip-load first", client.ErrUnknownBucket, name)
 	}
-	wanted := client.Bucket{Name: name, N: b.flags.replicationFactor, Conflict: cmp.Or(b.conflict, client.ConflictLWW)}
+	wanted := client.Bucket{Name: name, N: b.flags.replicationFactor, Conflict: cmp.Or(b.conflictPolicy, client.ConflictLWW)}
 	if b.bucket, b.createdBucket, err = c.CreateBucket(ctx, wanted); err != nil {
 		return err
 	}
@@ -65,7 +65,7 @@ func (b *benchRun) ensureBucket(ctx context.Context) error {
 }
 
 func (b *benchRun) loadItems(ctx context.Context) (*loadResult, error) {
-	total, batch := b.items.NumPreloaded(), uint64(min(loadBatchItems, max(1, loadBatchBytes/(b.flags.valueBytes+1))))
+	total, batch := b.keySpace.NumPreloaded(), uint64(min(loadBatchItems, max(1, loadBatchBytes/(b.flags.valueBytes+1))))
 	bar := b.env.NewProgress("loading items", int64(total), false)
 	defer bar.Finish()
 	began := time.Now()
@@ -98,7 +98,7 @@ func (b *benchRun) loadItems(ctx context.Context) (*loadResult, error) {
 func (b *benchRun) loadBatch(ctx context.Context, from, to uint64) error {
 	batch := make([]client.PutItem, 0, to-from)
 	for i := from; i < to; i++ {
-		batch = append(batch, client.PutItem{Key: toClientKey(b.items.Key(i)), Value: b.values.InitialValue(i)})
+		batch = append(batch, client.PutItem{Key: toClientKey(b.keySpace.Key(i)), Value: b.values.InitialValue(i)})
 	}
 	deadline := time.Now().Add(loadRetryTimeout)
 	delays := backoff.Policy{Min: minLoadBackoff, Max: maxLoadBackoff}.Start()

@@ -47,9 +47,9 @@ type benchReport struct {
 func (b *benchRun) newReport() *benchReport {
 	return &benchReport{
 		Workload: b.workload.Name, Distribution: string(b.distribution), Bucket: b.bucket.Name, N: b.bucket.N,
-		Conflict: b.bucket.Conflict.String(), Items: b.flags.items, ValueBytes: b.flags.valueBytes,
+		Conflict: b.bucket.Conflict.String(), Items: b.flags.numItems, ValueBytes: b.flags.valueBytes,
 		Clients:     b.flags.numWorkers,
-		Connections: b.flags.connections, Rate: b.flags.rate, Seed: b.flags.seed,
+		Connections: b.flags.connections, Rate: b.flags.opsPerSecond, Seed: b.flags.seed,
 	}
 }
 
@@ -122,7 +122,7 @@ func (b *benchRun) showLatencies(r *bench.Result) {
 				f.Kind, f.Errors[kind], benchErrorLabel(kind))
 		}
 	}
-	if b.flags.rate > 0 {
+	if b.flags.opsPerSecond > 0 {
 		fmt.Fprintf(b.env.Stdout,
 			"Start delay (ms): p50 %.3f, p99 %.3f, max %.3f. Operations scheduled but not started: %d.\n",
 			r.Lag.P50, r.Lag.P99, r.Lag.Max, r.NotStarted)

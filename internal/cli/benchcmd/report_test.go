@@ -56,7 +56,7 @@ func TestBenchReport(t *testing.T) {
 	var out, errs strings.Builder
 	env := cmdenv.New(cmdenv.Streams{Out: &out, Err: &errs})
 	b := &benchRun{
-		env: env, flags: &benchFlags{rate: 500}, workload: bench.Workloads()[0],
+		env: env, flags: &benchFlags{opsPerSecond: 500}, workload: bench.Workloads()[0],
 		bucket: client.Bucket{Conflict: client.ConflictLWW},
 	}
 	if err := b.showReport(r); err != nil {

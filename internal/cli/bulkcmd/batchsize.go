@@ -10,7 +10,7 @@ const (
 	maxBatchRows = 1000
 	// maxFastBatchLatency caps batchSizer.fastLatency. An import never increases its batch size
 	// after a batch that took longer than this.
-	fastBatchTime = 250 * time.Millisecond
+	maxFastBatchLatency = 250 * time.Millisecond
 )
 
 // batchSizer chooses the number of rows per batch. Large batches are cheaper per row, but they must
@@ -19,7 +19,7 @@ type batchSizer struct {
 	minRows, maxRows int
 	// fastLatency is the threshold for growth: if a batch is written within this time, later
 	// batches may have more rows.
-	fastTime time.Duration
+	fastLatency time.Duration
 	// rowLimit is the current limit on the number of rows per batch.
 	rowLimit atomic.Int64
 }
@@ -27,7 +27,7 @@ type batchSizer struct {
 // newBatchSizer returns a sizer whose initial batch size is rows. If fixed is set, the size never
 // changes. timeout is the timeout of one batch.
 func newBatchSizer(rows int, fixed bool, timeout time.Duration) *batchSizer {
-	s := &batchSizer{minRows: rows, maxRows: maxBatchRows, fastTime: min(fastBatchTime, timeout/10)}
+	s := &batchSizer{minRows: rows, maxRows: maxBatchRows, fastLatency: min(maxFastBatchLatency, timeout/10)}
 	if fixed {
 		s.maxRows = rows
 	}
@@ -42,9 +42,9 @@ func (s *batchSizer) limit() int { return int(s.rowLimit.Load()) }
 // back to minRows.
 func (s *batchSizer) record(n int, took time.Duration) {
 	switch {
-	case took <= s.fastTime:
+	case took <= s.fastLatency:
 		s.rowLimit.Store(int64(min(max(2*n, s.limit()), s.maxRows)))
-	case took > 4*s.fastTime:
+	case took > 4*s.fastLatency:
 		s.rowLimit.Store(int64(s.minRows))
 	}
 }

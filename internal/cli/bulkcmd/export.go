@@ -25,14 +25,14 @@ import (
 const exportStateSuffix = ".starling-export"
 
 type exportFlags struct {
-	bucket      string
-	prefix      string
-	consistency cmdflag.Consistency
-	outputPath  string
-	statePath   string
-	resume      bool
-	force       bool
-	siblings    string
+	bucket       string
+	prefix       string
+	consistency  cmdflag.Consistency
+	outputPath   string
+	statePath    string
+	resume       bool
+	force        bool
+	siblingsMode string
 }
 
 func exportCommand(env *cmdenv.Env) *cobra.Command {
@@ -69,14 +69,14 @@ To continue an interrupted export to a file, run the same command with --resume.
 		"file that records the export's progress (default FILE"+exportStateSuffix+")")
 	flags.BoolVar(&f.resume, "resume", false, "resume an interrupted export if there is one (requires --file)")
 	flags.BoolVar(&f.force, "force", false, "overwrite the output file if it exists")
-	flags.StringVar(&f.siblings, "siblings", "",
+	flags.StringVar(&f.siblingsMode, "siblings", "",
 		"how to handle siblings: error, latest or all (default: all with -o json, otherwise error)")
 	f.consistency.AddReadFlags(cmd)
 	return cmd
 }
 
 func (f *exportFlags) validate() error {
-	if err := cmdflag.CheckSiblings(f.siblings); err != nil {
+	if err := cmdflag.CheckSiblings(f.siblingsMode); err != nil {
 		return err
 	}
 	if f.outputPath == "" && (f.resume || f.force || f.statePath != "") {
@@ -207,7 +207,7 @@ type exportOutput struct {
 func openExport(env *cmdenv.Env, f *exportFlags, cluster string) (*exportOutput, error) {
 	o := &exportOutput{Writer: env.Stdout, stateFile: stateFile{path: f.statePath}}
 	o.state = exportState{
-		Cluster: cluster, Bucket: f.bucket, Prefix: []byte(f.prefix), Siblings: f.siblings, Format: env.Output.String(),
+		Cluster: cluster, Bucket: f.bucket, Prefix: []byte(f.prefix), Siblings: f.siblingsMode, Format: env.Output.String(),
 	}
 	if f.outputPath == "" {
 		return o, nil

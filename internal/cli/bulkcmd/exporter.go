@@ -125,7 +125,7 @@ func (e *exporter) chooseFormat(items []client.Item) {
 }
 
 func (e *exporter) writeItem(item *client.Item) error {
-	mode := e.flags.siblings
+	mode := e.flags.siblingsMode
 	if mode == "" && !e.writeFullItems {
 		mode = cmdflag.SiblingsError
 	}

@@ -35,7 +35,7 @@ type importFlags struct {
 	clusterID    string // ID of the target cluster, in hex
 	keyFields    keyFields
 	format       rows.Format
-	quotes       rows.QuoteMode
+	quoteMode    rows.QuoteMode
 	skipRows     int
 	statePath    string
 	noCreate     bool
@@ -45,8 +45,8 @@ type importFlags struct {
 	batchSize    int
 	batchSizeSet bool // --batch was given, so the size must not change
 
-	target *client.Bucket // nil if the bucket does not exist
-	table  *table.Schema  // nil unless the bucket is a DynamoDB table
+	targetBucket *client.Bucket // nil if the bucket does not exist
+	tableSchema  *table.Schema  // nil unless the bucket is a DynamoDB table
 }
 
 func importCommand(env *cmdenv.Env) *cobra.Command {
@@ -79,7 +79,7 @@ is still failing after --retry-timeout.`,
 		RunE: func(cmd *cobra.Command, args []string) error {
 			if err := cmp.Or(
 				cmdflag.ParseIfSet(&f.format, "--format", format, parseImportFormat),
-				cmdflag.ParseIfSet(&f.quotes, "--quotes", quotes, rows.ParseQuoteMode),
+				cmdflag.ParseIfSet(&f.quoteMode, "--quotes", quotes, rows.ParseQuoteMode),
 				f.validate(args[1]),
 			); err != nil {
 				return err
@@ -163,10 +163,10 @@ func runImport(ctx context.Context, env *cmdenv.Env, c *client.Client, f *import
 	if f.clusterID, err = clusterID(ctx, c); err != nil {
 		return err
 	}
-	if f.target, err = cmdenv.FindBucket(ctx, c, f.bucket); err != nil {
+	if f.targetBucket, err = cmdenv.FindBucket(ctx, c, f.bucket); err != nil {
 		return err
 	}
-	if err := f.detectTable(); err != nil {
+	if err := f.detectDynamoDBTable(); err != nil {
 		return err
 	}
 	in, err := openInput(env, path, f)
@@ -319,7 +319,7 @@ func openInput(env *cmdenv.Env, path string, f *importFlags) (*importInput, erro
 }
 
 func (f *importFlags) rowOptions() rows.Options {
-	opts := rows.Options{Format: f.format, Quotes: f.quotes, SkipLines: f.skipRows, JSONOnly: f.table != nil}
+	opts := rows.Options{Format: f.format, Quotes: f.quoteMode, SkipLines: f.skipRows, JSONOnly: f.tableSchema != nil}
 	if f.format == formatDynamoDB {
 		opts.Format = rows.Auto
 	}

@@ -14,7 +14,7 @@ import (
 // It must be called after the first row has been read, because the rows of an export carry the
 // conflict policy of the original bucket.
 func (i *importer) prepareBucket(ctx context.Context) error {
-	name, bucket := i.flags.bucket, i.flags.target
+	name, bucket := i.flags.bucket, i.flags.targetBucket
 	if bucket == nil && i.flags.noCreate {
 		return fmt.Errorf("import: bucket %s: %w", name, client.ErrUnknownBucket)
 	}

@@ -21,7 +21,7 @@ func isDirectory(path string) bool {
 // openExportDirectory opens the data files of a DynamoDB export as one input. dir is the export's
 // directory or its data subdirectory.
 func openExportDirectory(env *cmdenv.Env, dir string, f *importFlags) (*importInput, error) {
-	if f.table == nil {
+	if f.tableSchema == nil {
 		return nil, fmt.Errorf("%s is a directory, which can be imported only into an existing DynamoDB table", dir)
 	}
 	if data := filepath.Join(dir, "data"); isDirectory(data) {

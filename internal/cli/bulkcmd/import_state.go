@@ -73,7 +73,7 @@ func (in *importInput) seekToCheckpoint(env *cmdenv.Env, f *importFlags) error {
 func (f *importFlags) newState() importState {
 	return importState{
 		Cluster: f.clusterID, Bucket: f.bucket, Fields: f.keyFields, Format: string(f.format),
-		Quotes: string(f.quotes), SkipRows: f.skipRows,
+		Quotes: string(f.quoteMode), SkipRows: f.skipRows,
 	}
 }
 

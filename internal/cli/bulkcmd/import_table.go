@@ -25,10 +25,10 @@ func parseImportFormat(s string) (rows.Format, error) {
 
 // detectDynamoDBTable sets f.tableSchema if the target bucket is a DynamoDB table. It returns an
 // error if a flag does not apply to the kind of bucket, such as --partition-key for a table.
-func (f *importFlags) detectTable() error {
+func (f *importFlags) detectDynamoDBTable() error {
 	err := client.ErrUnknownBucket
-	if f.target != nil {
-		f.table, err = table.ParseSchema(f.target.Schema)
+	if f.targetBucket != nil {
+		f.tableSchema, err = table.ParseSchema(f.targetBucket.Schema)
 	}
 	var flag string
 	switch {
@@ -39,7 +39,7 @@ func (f *importFlags) detectTable() error {
 		return nil
 	case f.keyFields.Partition != "":
 		flag = "--partition-key"
-	case f.quotes != rows.QuotesAuto:
+	case f.quoteMode != rows.QuotesAuto:
 		flag = "--quotes"
 	case f.format == rows.CSV || f.format == rows.TSV:
 		flag = "--format " + string(f.format)
@@ -53,17 +53,17 @@ func (f *importFlags) detectTable() error {
 // parseDynamoDBRow converts the input row in value to a write to a DynamoDB table, and stores the
 // write in r. It accepts three formats: a bare item in DynamoDB JSON (from "starling export"),
 // {"Item": ...} (from a DynamoDB export), and a line from "starling export -o json".
-func (i *importer) parseTableRow(r *row, value []byte) error {
-	itemErr := setTableItem(&r.item, i.flags.table, value)
+func (i *importer) parseDynamoDBRow(r *row, value []byte) error {
+	itemErr := parseDynamoDBItem(&r.item, i.flags.tableSchema, value)
 	if itemErr == nil {
 		return nil
 	}
 	var object map[string]json.RawMessage
 	jsonErr := json.Unmarshal(value, &object)
 	if item := object["Item"]; item != nil && len(object) == 1 {
-		return setTableItem(&r.item, i.flags.table, item)
+		return parseDynamoDBItem(&r.item, i.flags.tableSchema, item)
 	}
-	if reason := unsupportedExport(value, object); reason != "" {
+	if reason := unsupportedExportReason(value, object); reason != "" {
 		return cmdenv.Usagef("import: %s: %s", r.position, reason)
 	}
 	if jsonErr != nil {
@@ -79,7 +79,7 @@ func (i *importer) parseTableRow(r *row, value []byte) error {
 	i.isExport = true
 	r.dropSiblings()
 	exportedKey := r.key()
-	if err := setTableItem(&r.item, i.flags.table, r.item.Value); err != nil {
+	if err := parseDynamoDBItem(&r.item, i.flags.tableSchema, r.item.Value); err != nil {
 		return err
 	}
 	if r.key() != exportedKey {
@@ -89,7 +89,7 @@ func (i *importer) parseTableRow(r *row, value []byte) error {
 }
 
 // parseDynamoDBItem sets the key and value of put from an item in DynamoDB JSON.
-func setTableItem(put *client.PutItem, schema *table.Schema, text []byte) error {
+func parseDynamoDBItem(put *client.PutItem, schema *table.Schema, text []byte) error {
 	item, err := attr.ParseItem(text)
 	if err == nil {
 		put.Key, err = schema.ItemKey(item)
@@ -104,7 +104,7 @@ func setTableItem(put *client.PutItem, schema *table.Schema, text []byte) error 
 // unsupportedExportReason checks whether line comes from a kind of DynamoDB export file that cannot
 // be imported, such as a manifest. It returns a message for the user if so, and "" otherwise.
 // object holds the line's fields if the line is a JSON object.
-func unsupportedExport(line []byte, object map[string]json.RawMessage) string {
+func unsupportedExportReason(line []byte, object map[string]json.RawMessage) string {
 	isString := func(field string) bool { return bytes.HasPrefix(object[field], []byte(`"`)) }
 	switch {
 	case bytes.HasPrefix(line, []byte("$ion_")):

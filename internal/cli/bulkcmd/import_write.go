@@ -200,7 +200,7 @@ func (i *importer) replaceSiblings(ctx context.Context, items []client.PutItem, 
 			origins = append(origins, indexes[k])
 		}
 	}
-	replaced := i.overwriteUnreadable(ctx, items, unreadable, outcomes)
+	replaced := i.overwriteWithoutReading(ctx, items, unreadable, outcomes)
 	for k, o := range i.putWithRetry(ctx, rewrites) {
 		outcomes[origins[k]] = o
 		if o.Err == nil {
@@ -216,7 +216,7 @@ const maxConcurrentOverwrites = 16
 // overwriteWithoutReading removes siblings when the user has write permission but no read permission.
 // It rewrites the items at the given indexes with Client.Set, which makes the node read each item's
 // causal context on the user's behalf.
-func (i *importer) overwriteUnreadable(
+func (i *importer) overwriteWithoutReading(
 	ctx context.Context, items []client.PutItem, indexes []int, outcomes []client.PutOutcome,
 ) (replaced int) {
 	errs := make([]error, len(indexes))

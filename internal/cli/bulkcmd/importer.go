@@ -29,7 +29,7 @@ const (
 
 // row is one record of the input, with the writes that store it.
 type row struct {
-	number int
+	rowNumber int
 	// endOffset is the byte offset in the input just after the row.
 	endOffset int64
 	// position is the row's position for error messages, such as "line 7".
@@ -52,13 +52,13 @@ func (r *row) dropSiblings() {
 // importer writes rows to a bucket. The reader shards rows across workers by key, so rows with the
 // same key are written sequentially, in input order.
 type importer struct {
-	env       *cmdenv.Env
-	client    *client.Client
-	flags     *importFlags
-	opts      importCallOptions
-	in        *importInput
-	bar       *cmdenv.Progress
-	batchSize *batchSizer
+	env        *cmdenv.Env
+	client     *client.Client
+	flags      *importFlags
+	opts       importCallOptions
+	in         *importInput
+	bar        *cmdenv.Progress
+	batchSizer *batchSizer
 	// shardSeed seeds the hash that assigns each item key to a worker.
 	shardSeed maphash.Seed
 	// replacesSiblings is set if each written item is read back and, if it has siblings, rewritten
@@ -93,7 +93,7 @@ func newImporter(env *cmdenv.Env, c *client.Client, f *importFlags, opts importC
 	return &importer{
 		env: env, client: c, flags: f, opts: opts, in: in, bar: env.NewProgress("importing", size, true),
 		shardSeed: maphash.MakeSeed(), checkpoint: newCheckpointTracker(in.resumeLine, in.resumeOffset),
-		batchSize:    newBatchSizer(f.batchSize, f.batchSizeSet, cmp.Or(env.Timeout, importTimeout)),
+		batchSizer:   newBatchSizer(f.batchSize, f.batchSizeSet, cmp.Or(env.Timeout, importTimeout)),
 		lastSaveTime: time.Now(),
 	}
 }
@@ -127,7 +127,7 @@ func (i *importer) run(ctx context.Context) error {
 				if err := i.storeBatch(ctx, batch); err != nil {
 					return err
 				}
-				i.batchSize.record(len(batch), time.Since(began))
+				i.batchSizer.record(len(batch), time.Since(began))
 			}
 			return nil
 		})
@@ -148,7 +148,7 @@ func (i *importer) distributeRows(ctx context.Context, r row, queues []chan []ro
 	builders := make([]batchBuilder, len(queues))
 	for {
 		w := maphash.Comparable(i.shardSeed, r.key()) % uint64(len(queues))
-		if full := builders[w].add(r, i.batchSize.limit()); full != nil {
+		if full := builders[w].add(r, i.batchSizer.limit()); full != nil {
 			if err := sendBatch(ctx, queues[w], full); err != nil {
 				return err
 			}
@@ -185,7 +185,7 @@ func (i *importer) nextRow() (row, error) {
 		if read.Number <= i.in.resumeLine {
 			continue // completed by an earlier run
 		}
-		r := row{number: read.Number, endOffset: read.EndOffset, position: rowPosition(read)}
+		r := row{rowNumber: read.Number, endOffset: read.EndOffset, position: rowPosition(read)}
 		if read.Err == nil && len(read.Value) == 0 {
 			i.finishRow(r, nil, false)
 			continue
@@ -230,8 +230,8 @@ func (i *importer) warn(message string) {
 // JSON object determines whether the whole input is treated as the output of "starling export -o
 // json".
 func (i *importer) parse(r *row, value []byte) error {
-	if i.flags.table != nil {
-		return i.parseTableRow(r, value)
+	if i.flags.tableSchema != nil {
+		return i.parseDynamoDBRow(r, value)
 	}
 	fields := i.flags.keyFields
 	if !i.formatKnown {
@@ -296,9 +296,9 @@ func sendBatch(ctx context.Context, queue chan<- []row, batch []row) error {
 
 // batchBuilder accumulates a worker's next batch.
 type batchBuilder struct {
-	rows  []row
-	bytes int
-	keys  map[rowKey]bool
+	rows       []row
+	valueBytes int
+	keys       map[rowKey]bool
 }
 
 // add appends a row. If the row cannot join the current batch, add starts a new batch and returns
@@ -310,7 +310,7 @@ func (d *batchBuilder) add(r row, limit int) (full []row) {
 	for _, s := range r.siblings {
 		size += len(s.Value)
 	}
-	if len(d.rows) >= limit || d.bytes+size > importBatchBytes || d.keys[r.key()] {
+	if len(d.rows) >= limit || d.valueBytes+size > importBatchBytes || d.keys[r.key()] {
 		full = d.rows
 		*d = batchBuilder{}
 	}
@@ -319,7 +319,7 @@ func (d *batchBuilder) add(r row, limit int) (full []row) {
 	}
 	d.keys[r.key()] = true
 	d.rows = append(d.rows, r)
-	d.bytes += size
+	d.valueBytes += size
 	return full
 }
 
@@ -329,9 +329,9 @@ func (i *importer) finishRow(r row, err error, retryLater bool) {
 	i.mu.Lock()
 	defer i.mu.Unlock()
 	if retryLater {
-		i.checkpoint.markForRetry(r.number)
+		i.checkpoint.markForRetry(r.rowNumber)
 	} else {
-		i.checkpoint.markComplete(r.number, r.endOffset)
+		i.checkpoint.markComplete(r.rowNumber, r.endOffset)
 	}
 	if err == nil {
 		return

@@ -84,16 +84,16 @@ type scaler struct {
 	joinDeadline time.Time
 	// rebalanceEpoch is the epoch of the rebalance that the scaler is waiting for, or 0 if there is
 	// none.
-	rebalanceEpoch uint64
-	lastMessage    string
+	rebalanceEpoch      uint64
+	lastProgressMessage string
 }
 
 // printProgress prints a capitalized progress message, unless it repeats the previous one.
 func (s *scaler) printProgress(line string) {
-	if line != s.lastMessage {
+	if line != s.lastProgressMessage {
 		s.env.Notef("%s%s", strings.ToUpper(line[:1]), line[1:])
 	}
-	s.lastMessage = line
+	s.lastProgressMessage = line
 }
 
 // fetchState fetches the ring, the node statuses and the largest replication factor, from which the

@@ -61,7 +61,7 @@ func (s scaleTarget) parseNodeName(node string) (set nodeSet, ordinal int, ok bo
 	return s.sets[i], ordinal, true
 }
 
-func (s scaleTarget) contains(node string) bool {
+func (s scaleTarget) inAnyNodeSet(node string) bool {
 	_, _, ok := s.parseNodeName(node)
 	return ok
 }
@@ -133,7 +133,7 @@ func (s scaleTarget) stepDuringRebalance(r *client.RingDescription) (scaleStep, 
 		last = r.History[n-1]
 	}
 	foreign := func(node string) bool {
-		return !s.contains(node) || slices.Contains(last.Added, node) && slices.Contains(last.Removed, node)
+		return !s.inAnyNodeSet(node) || slices.Contains(last.Added, node) && slices.Contains(last.Removed, node)
 	}
 	if len(last.Added)+len(last.Removed) == 0 || len(last.Changed)+len(last.Resized)+last.Partitions > 0 ||
 		slices.ContainsFunc(last.Added, foreign) || slices.ContainsFunc(last.Removed, foreign) {
@@ -147,7 +147,7 @@ func (s scaleTarget) stepDuringRebalance(r *client.RingDescription) (scaleStep, 
 // isScalingChange reports whether c is a change that scaling itself could have staged: the addition
 // or graceful removal of a node that belongs to s.sets.
 func (s scaleTarget) isScalingChange(c client.RingChange) bool {
-	return (c.Kind == client.AddNode || c.Kind == client.LeaveNode) && s.contains(c.Node)
+	return (c.Kind == client.AddNode || c.Kind == client.LeaveNode) && s.inAnyNodeSet(c.Node)
 }
 
 // membershipDiff returns the nodes that must join, the nodes that must leave, and the departed

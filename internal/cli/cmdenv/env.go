@@ -47,7 +47,7 @@ type Env struct {
 	Stdout *bufio.Writer
 	// passwordReader reads passwords from stdin, one per line. It is created on first use and then
 	// reused, because it may have buffered the next password.
-	stdinLines *bufio.Reader
+	passwordReader *bufio.Reader
 	// token is the access token loaded from --token-file or from a saved login.
 	token secret.Text
 

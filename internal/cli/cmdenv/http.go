@@ -16,10 +16,10 @@ import (
 
 // HTTPClient is a client for the nodes' HTTP ports that uses the command's certificate or token.
 type HTTPClient struct {
-	client  *http.Client
-	scheme  string
-	token   string
-	cluster string
+	client      *http.Client
+	scheme      string
+	accessToken string
+	clusterName string
 	// nodeCountByAddr maps an HTTP address to the number of nodes that may be listening on it (see
 	// httpAddrs). A count above 1 means that the address alone does not identify a node.
 	nodeCountByAddr map[string]int
@@ -31,8 +31,8 @@ func (env *Env) NewHTTPClient(cluster string, nodes []client.NodeStatus, timeout
 	// Keep-alives are disabled because each node receives only a few requests.
 	transport := &http.Transport{DisableKeepAlives: true, DisableCompression: true}
 	p := &HTTPClient{
-		client: &http.Client{Timeout: timeout, Transport: transport}, scheme: "http", token: env.token.Reveal(),
-		cluster: cluster, nodeCountByAddr: make(map[string]int),
+		client: &http.Client{Timeout: timeout, Transport: transport}, scheme: "http", accessToken: env.token.Reveal(),
+		clusterName: cluster, nodeCountByAddr: make(map[string]int),
 	}
 	for _, n := range nodes {
 		for _, addr := range httpAddrs(n) {
@@ -105,7 +105,7 @@ func (p *HTTPClient) answeredBy(ctx context.Context, n client.NodeStatus, addr, 
 			Name     string
 			Settings struct{ Cluster string }
 		}
-		return json.Unmarshal(body, &report) == nil && report.Name == n.Name && report.Settings.Cluster == p.cluster
+		return json.Unmarshal(body, &report) == nil && report.Name == n.Name && report.Settings.Cluster == p.clusterName
 	}
 	// The node is too old to serve /debug/node, or the user may not read it. Trust the address if n
 	// is alive and no other node shares the address. Trust a loopback address only if n's peer
@@ -122,8 +122,8 @@ func (p *HTTPClient) fetch(
 	if err != nil {
 		return nil, nil, err
 	}
-	if p.token != "" {
-		request.Header.Set("Authorization", "Bearer "+p.token)
+	if p.accessToken != "" {
+		request.Header.Set("Authorization", "Bearer "+p.accessToken)
 	}
 	reply, err := p.client.Do(request)
 	if err != nil {

@@ -55,11 +55,11 @@ func (env *Env) ReadPassword(ctx context.Context, prompt string) (secret.Text, e
 	if f, ok := env.In.(*os.File); ok && term.IsTerminal(int(f.Fd())) {
 		line, err = env.readTerminalPassword(ctx, int(f.Fd()), prompt)
 	} else {
-		if env.stdinLines == nil { // one command may read several passwords
-			env.stdinLines = bufio.NewReaderSize(env.In, maxPasswordBytes)
+		if env.passwordReader == nil { // one command may read several passwords
+			env.passwordReader = bufio.NewReaderSize(env.In, maxPasswordBytes)
 		}
 		var read []byte
-		if read, err = env.stdinLines.ReadSlice('\n'); errors.Is(err, io.EOF) {
+		if read, err = env.passwordReader.ReadSlice('\n'); errors.Is(err, io.EOF) {
 			err = nil
 		}
 		line = strings.TrimSuffix(strings.TrimSuffix(string(read), "\n"), "\r")

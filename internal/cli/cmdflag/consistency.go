@@ -10,7 +10,7 @@ import (
 )
 
 // consistencyLevelHelp lists the values that -r and -w accept.
-const levelHelp = "a number, quorum, all, local_one, local_quorum or each_quorum"
+const consistencyLevelHelp = "a number, quorum, all, local_one, local_quorum or each_quorum"
 
 // Consistency holds the flags that select the quorums and the durability of requests. An empty
 // string selects the bucket's default.
@@ -24,13 +24,13 @@ type Consistency struct {
 
 // AddReadFlags adds the consistency flags that apply to reads.
 func (f *Consistency) AddReadFlags(cmd *cobra.Command) {
-	cmd.Flags().StringVarP(&f.R, "read", "r", "", "read consistency level: "+levelHelp)
+	cmd.Flags().StringVarP(&f.R, "read", "r", "", "read consistency level: "+consistencyLevelHelp)
 	f.addCommonFlags(cmd)
 }
 
 // AddWriteFlags adds the consistency and durability flags that apply to writes.
 func (f *Consistency) AddWriteFlags(cmd *cobra.Command) {
-	cmd.Flags().StringVarP(&f.W, "write", "w", "", "write consistency level: "+levelHelp)
+	cmd.Flags().StringVarP(&f.W, "write", "w", "", "write consistency level: "+consistencyLevelHelp)
 	cmd.Flags().StringVar(&f.Durability, "durability", "",
 		"when replicas acknowledge a write: sync (after fsync) or memory (before fsync)")
 	f.addCommonFlags(cmd)

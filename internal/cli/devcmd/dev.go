@@ -38,14 +38,14 @@ const (
 )
 
 type devFlags struct {
-	dir         string
-	archive     string // backup directory, archiveOff, or empty for the default
-	corsOrigins []string
-	nodes       int
-	datacenters int
-	ephemeral   bool
-	verbose     bool
-	nodesSet    bool // --nodes was given
+	dir            string
+	archive        string // backup directory, archiveOff, or empty for the default
+	corsOrigins    []string
+	nodes          int
+	datacenters    int
+	ephemeral      bool
+	verbose        bool
+	nodesFlagGiven bool // --nodes was given
 }
 
 func devCommand(env *cmdenv.Env) *cobra.Command {
@@ -66,7 +66,7 @@ The default archive retains two days of backups. A directory that you name is ne
   starling dev --ephemeral --nodes 6 --datacenters 2`,
 		Args: cobra.NoArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error {
-			f.nodesSet = cmd.Flags().Changed("nodes")
+			f.nodesFlagGiven = cmd.Flags().Changed("nodes")
 			if err := config.CheckOrigins(f.corsOrigins); err != nil {
 				return cmdenv.Usagef("--api-cors-origins: %w", err)
 			}
@@ -135,7 +135,7 @@ func runDev(ctx context.Context, env *cmdenv.Env, f devFlags) (err error) {
 	}()
 	for _, i := range indexes {
 		c := devConfig(f, ports, i)
-		c.Join, c.BootstrapExpect = []string{ports.addr(indexes[0], gossipPort)}, len(indexes)
+		c.Join, c.BootstrapExpect = []string{ports.addr(indexes[0], gossipPortOffset)}, len(indexes)
 		c.Archive, c.ArchiveKey = archive.Archive, archive.Key
 		if err := d.startNode(ctx, c); err != nil {
 			return err
@@ -176,9 +176,9 @@ func devConfig(f devFlags, ports devPorts, i int) config.Config {
 	if f.datacenters > 1 {
 		c.Zone = fmt.Sprintf("dc%d/zone%d", i%f.datacenters+1, i/f.datacenters+1)
 	}
-	c.ClientAddr, c.PeerAddr = ports.addr(i, clientPort), ports.addr(i, peerPort)
-	c.GossipAddr, c.HTTPAddr = ports.addr(i, gossipPort), ports.addr(i, httpPort)
-	c.APIAddr, c.APICORSOrigins = ports.addr(i, apiPort), f.corsOrigins
+	c.ClientAddr, c.PeerAddr = ports.addr(i, clientPortOffset), ports.addr(i, peerPortOffset)
+	c.GossipAddr, c.HTTPAddr = ports.addr(i, gossipPortOffset), ports.addr(i, httpPortOffset)
+	c.APIAddr, c.APICORSOrigins = ports.addr(i, apiPortOffset), f.corsOrigins
 	// Use small caches, because all nodes share one process, typically on a laptop.
 	c.CacheBytes, c.MemTableBytes, c.ItemCacheBytes = 32*mib, 16*mib, 8*mib
 	c.LogLevel = slog.LevelWarn
@@ -214,7 +214,7 @@ func nodeIndexesToStart(f devFlags) ([]int, error) {
 	case len(found) == f.nodes:
 		return found, nil
 	}
-	if _, err := os.Stat(filepath.Join(f.dir, readyMarkerFile)); f.nodesSet || err != nil {
+	if _, err := os.Stat(filepath.Join(f.dir, readyMarkerFile)); f.nodesFlagGiven || err != nil {
 		return nil, cmdenv.Usagef("%s contains a cluster of %d nodes: run starling dev --nodes %d, "+
 			"or choose another --dir", f.dir, len(found), len(found))
 	}

@@ -26,7 +26,7 @@ func TestDevPortsInUse(t *testing.T) {
 		t.Fatal(err)
 	}
 	for _, network := range []string{"tcp", "udp"} {
-		closer, err := listen(network, p.addr(0, gossipPort))
+		closer, err := listen(network, p.addr(0, gossipPortOffset))
 		if err != nil {
 			t.Skip("somebody else was quicker: ", err)
 		}

@@ -8,11 +8,11 @@ import (
 
 // Offsets of a node's ports from its first port.
 const (
-	clientPort = iota
-	peerPort
-	gossipPort
-	httpPort
-	apiPort
+	clientPortOffset = iota
+	peerPortOffset
+	gossipPortOffset
+	httpPortOffset
+	apiPortOffset
 	portsPerNode
 
 	// devBasePort is the preferred first port of the first node, and devNodePortStride is the
@@ -53,7 +53,7 @@ func findFreeDevPorts(nodes int) (devPorts, error) {
 func (p devPorts) checkFree(nodes int) error {
 	for node := range nodes {
 		for port := range portsPerNode {
-			if err := tryListen(p.addr(node, port), port == gossipPort); err != nil {
+			if err := tryListen(p.addr(node, port), port == gossipPortOffset); err != nil {
 				return err
 			}
 		}

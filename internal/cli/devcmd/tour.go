@@ -32,9 +32,9 @@ const (
 )
 
 type tourFlags struct {
-	pause time.Duration
-	keep  bool
-	dir   string
+	pause    time.Duration
+	keepData bool
+	dir      string
 }
 
 // Executor runs a command line in the given environment and returns its error.
@@ -68,7 +68,7 @@ fails, the reason is printed to stderr and the exit code is 9.`,
 	flags := cmd.Flags()
 	flags.DurationVar(&f.pause, "pause", 0,
 		"how long to pause between steps (default 2s on a terminal, otherwise no pause)")
-	flags.BoolVar(&f.keep, "keep", false, "keep the servers' data and logs after the tour")
+	flags.BoolVar(&f.keepData, "keep", false, "keep the servers' data and logs after the tour")
 	flags.StringVar(&f.dir, "dir", "", "new or empty directory for data and logs (default: a temporary directory)")
 	return cmd
 }
@@ -91,8 +91,8 @@ func runTour(ctx context.Context, env *cmdenv.Env, f tourFlags, execute Executor
 		return errors.Join(err, cleanup())
 	}
 	defer func() {
-		stopTourCluster(cluster, f.keep)
-		if f.keep {
+		stopTourCluster(cluster, f.keepData)
+		if f.keepData {
 			env.Notef("The servers have stopped. Their data and logs are in %s.", dir)
 			return
 		}

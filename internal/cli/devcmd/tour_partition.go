@@ -27,7 +27,7 @@ const (
 
 // demoNetworkPartition is the tour step that writes a set and a counter on both sides of a network
 // partition, and shows that the writes merge afterward.
-func (t *tour) survivePartition(ctx context.Context) error {
+func (t *tour) demoNetworkPartition(ctx context.Context) error {
 	t.narrate("Sets, maps and counters merge concurrent writes automatically. Here are a shopping cart and a counter:")
 	for _, words := range [][]string{{"element", "add", tourCart, "milk"}, {"counter", "add", tourCounter, "1"}} {
 		if _, err := t.runCommand(ctx, append(words, "-w", "all")...); err != nil {

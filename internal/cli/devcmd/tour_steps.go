@@ -28,14 +28,14 @@ type tourState struct {
 func (t *tour) steps() []tourStep {
 	return []tourStep{
 		{"Start a leaderless cluster", t.startCluster},
-		{"Write with a quorum", t.write},
+		{"Write with a quorum", t.demoQuorumWrite},
 		{"Kill a node", t.killOwner},
-		{"Keep writing with a sloppy quorum", t.writeSloppy},
+		{"Keep writing with a sloppy quorum", t.demoSloppyQuorumWrite},
 		{"Inspect the hint", t.showHint},
 		{"Recover with hinted handoff", t.restartOwner},
 		{"Create siblings with concurrent writes", t.createSiblings},
 		{"Resolve the conflict", t.resolveSiblings},
-		{"Keep a cart and a counter through a network partition", t.survivePartition},
+		{"Keep a cart and a counter through a network partition", t.demoNetworkPartition},
 	}
 }
 
@@ -116,7 +116,7 @@ func serverCommandLine(n *spawn.Server) string {
 	return line
 }
 
-func (t *tour) write(ctx context.Context) error {
+func (t *tour) demoQuorumWrite(ctx context.Context) error {
 	t.narrate("Each key is replicated on three nodes, called its owners. Each write specifies how many replicas must\n" +
 		"store the value on disk. The default is a quorum of two, and -w all waits for all three:")
 	w, err := runTourCommand[*client.Written](ctx, t, "set", tourKey, "hello", "-w", "all")
@@ -166,7 +166,7 @@ func (t *tour) killOwner(context.Context) error {
 	return nil
 }
 
-func (t *tour) writeSloppy(ctx context.Context) error {
+func (t *tour) demoSloppyQuorumWrite(ctx context.Context) error {
 	t.narrate("To overwrite a value, a client passes the causal context from its last read (-o json shows it).\n" +
 		"This write still waits for three nodes, so a fallback node accepts it on behalf of the dead owner.\n" +
 		"This is called a sloppy quorum. --explain shows the response of each node:")

@@ -75,7 +75,7 @@ func writeBundle(
 	}()
 	b := &bundle{bundleOptions: o, out: zip.NewWriter(file), now: time.Now()}
 	if o.anonymous {
-		b.pseudonyms = newPseudonyms(status)
+		b.pseudonyms = newPseudonymizer(status)
 	}
 	nodes, err = b.collect(ctx, c, httpClient, status)
 	return nodes, errors.Join(err, b.out.Close())

@@ -18,9 +18,9 @@ import (
 // distinct pseudonym, so references can still be correlated. addBuckets and addSettings do nothing
 // on a nil receiver.
 type pseudonymizer struct {
-	byName         map[string]string // maps each real name to its pseudonym
-	multiWordNames []string          // names that span several words, such as file paths; longest first
-	countByKind    map[string]int    // number of pseudonyms assigned per kind, such as "node"
+	pseudonymByName map[string]string // maps each real name to its pseudonym
+	multiWordNames  []string          // names that span several words, such as file paths; longest first
+	countByKind     map[string]int    // number of pseudonyms assigned per kind, such as "node"
 }
 
 // genericNames lists the names that need no pseudonym, because they reveal nothing about a
@@ -29,13 +29,13 @@ var genericNames = []string{"", "default", "starling"}
 
 var (
 	// nameOrAddress matches a possible name or address. An IPv6 address has at least two colons.
-	nameOrAddress = regexp.MustCompile(`[0-9A-Fa-f]*:[0-9A-Fa-f]*:[0-9A-Fa-f:.]*[0-9A-Fa-f]|[\pL\pN_](?:[\pL\pN_.-]*[\pL\pN_])?`)
-	simpleWord    = regexp.MustCompile(`[\pL\pN_](?:[\pL\pN_.-]*[\pL\pN_])?`)
-	quotedText    = regexp.MustCompile(`"(?:[^"\\]|\\.)*"`)
+	nameOrAddress       = regexp.MustCompile(`[0-9A-Fa-f]*:[0-9A-Fa-f]*:[0-9A-Fa-f:.]*[0-9A-Fa-f]|[\pL\pN_](?:[\pL\pN_.-]*[\pL\pN_])?`)
+	wordPattern         = regexp.MustCompile(`[\pL\pN_](?:[\pL\pN_.-]*[\pL\pN_])?`)
+	quotedStringPattern = regexp.MustCompile(`"(?:[^"\\]|\\.)*"`)
 )
 
-func newPseudonyms(s *client.Status) *pseudonymizer {
-	p := &pseudonymizer{byName: make(map[string]string), countByKind: make(map[string]int)}
+func newPseudonymizer(s *client.Status) *pseudonymizer {
+	p := &pseudonymizer{pseudonymByName: make(map[string]string), countByKind: make(map[string]int)}
 	p.add("cluster", s.Cluster)
 	for _, n := range s.Nodes {
 		p.add("node", n.Name)
@@ -89,12 +89,12 @@ func (p *pseudonymizer) addHost(addr string) {
 // add assigns name the next pseudonym of its kind, such as "node-2", unless it already has one or
 // is in genericNames.
 func (p *pseudonymizer) add(kind, name string) {
-	if _, ok := p.byName[name]; ok || slices.Contains(genericNames, name) {
+	if _, ok := p.pseudonymByName[name]; ok || slices.Contains(genericNames, name) {
 		return
 	}
 	p.countByKind[kind]++
-	p.byName[name] = kind + "-" + strconv.Itoa(p.countByKind[kind])
-	if simpleWord.FindString(name) != name {
+	p.pseudonymByName[name] = kind + "-" + strconv.Itoa(p.countByKind[kind])
+	if wordPattern.FindString(name) != name {
 		p.multiWordNames = append(p.multiWordNames, name)
 		slices.SortFunc(p.multiWordNames, func(a, b string) int { return cmp.Compare(len(b), len(a)) })
 	}
@@ -104,7 +104,7 @@ func (p *pseudonymizer) add(kind, name string) {
 func (p *pseudonymizer) replacePath(name string) string {
 	parts := strings.Split(name, "/")
 	for i, part := range parts {
-		if pseudonym, ok := p.byName[part]; ok && i == 1 {
+		if pseudonym, ok := p.pseudonymByName[part]; ok && i == 1 {
 			parts[i] = pseudonym
 		}
 	}
@@ -115,20 +115,20 @@ func (p *pseudonymizer) replacePath(name string) string {
 // quoted strings, so that the syntax stays valid.
 func (p *pseudonymizer) anonymizeFile(file string, text []byte) []byte {
 	if strings.HasSuffix(file, ".json") || strings.HasSuffix(file, "metrics.txt") {
-		return quotedText.ReplaceAllFunc(text, func(in []byte) []byte { return []byte(p.replaceText(string(in))) })
+		return quotedStringPattern.ReplaceAllFunc(text, func(in []byte) []byte { return []byte(p.replaceText(string(in))) })
 	}
 	return []byte(p.replaceText(string(text)))
 }
 
 func (p *pseudonymizer) replaceText(text string) string {
 	for _, path := range p.multiWordNames {
-		text = strings.ReplaceAll(text, path, p.byName[path])
+		text = strings.ReplaceAll(text, path, p.pseudonymByName[path])
 	}
 	return nameOrAddress.ReplaceAllStringFunc(text, func(word string) string {
 		if addr, err := netip.ParseAddr(word); err == nil {
 			p.add("address", addr.String())
-			return p.byName[addr.String()]
+			return p.pseudonymByName[addr.String()]
 		}
-		return simpleWord.ReplaceAllStringFunc(word, func(word string) string { return cmp.Or(p.byName[word], word) })
+		return wordPattern.ReplaceAllStringFunc(word, func(word string) string { return cmp.Or(p.pseudonymByName[word], word) })
 	})
 }

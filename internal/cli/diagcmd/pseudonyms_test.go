@@ -7,7 +7,7 @@ import (
 )
 
 func TestPseudonyms(t *testing.T) {
-	p := newPseudonyms(&client.Status{
+	p := newPseudonymizer(&client.Status{
 		Cluster: "shop", Nodes: []client.NodeStatus{
 			{Name: "1", Zone: "eu/r1"}, {Name: "db", Zone: "eu/r2", ClientAddr: "db.example.com:7400"},
 		},

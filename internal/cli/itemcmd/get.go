@@ -19,8 +19,8 @@ import (
 
 type getFlags struct {
 	requestFlags
-	file     string
-	siblings string
+	outputFile   string
+	siblingsMode string
 }
 
 func getCommand(env *cmdenv.Env) *cobra.Command {
@@ -71,8 +71,8 @@ The exit code is 5 if an item does not exist, was deleted or has expired.`,
 			})
 		},
 	}
-	cmd.Flags().StringVar(&f.file, "file", "", "write the exact bytes of the value to this file")
-	cmd.Flags().StringVar(&f.siblings, "siblings", "",
+	cmd.Flags().StringVar(&f.outputFile, "file", "", "write the exact bytes of the value to this file")
+	cmd.Flags().StringVar(&f.siblingsMode, "siblings", "",
 		"how to handle siblings: error, latest or all (default: 'error' if the value is written to a pipe or file, "+
 			"otherwise 'all')")
 	f.addItemFlags(cmd)
@@ -83,13 +83,13 @@ The exit code is 5 if an item does not exist, was deleted or has expired.`,
 }
 
 func (f *getFlags) validate(keys []string) error {
-	if err := cmdflag.CheckSiblings(f.siblings); err != nil {
+	if err := cmdflag.CheckSiblings(f.siblingsMode); err != nil {
 		return err
 	}
 	switch {
-	case f.file != "" && f.env.Output != "":
+	case f.outputFile != "" && f.env.Output != "":
 		return cmdenv.Usagef("--file writes the raw value and cannot be combined with -o")
-	case f.file != "" && len(keys) > 1:
+	case f.outputFile != "" && len(keys) > 1:
 		return cmdenv.Usagef("--file requires exactly one KEY")
 	case f.sessionFile != "" && len(keys) > 1:
 		return cmdenv.Usagef("--session requires exactly one KEY")
@@ -102,16 +102,16 @@ func (f *getFlags) validate(keys []string) error {
 // wantsExactBytes reports whether the output must be the exact bytes of one value, for use by a
 // program.
 func (f *getFlags) wantsExactBytes() bool {
-	return f.file != "" || f.env.Output == "" && !f.env.HumanReadable && !f.env.IsTerminal(f.env.Out)
+	return f.outputFile != "" || f.env.Output == "" && !f.env.HumanReadable && !f.env.IsTerminal(f.env.Out)
 }
 
 // selectVersions returns the versions that --siblings selects. tooMany is true if the item has
 // siblings and the flags require a single value, in which case the command must fail.
 func (f *getFlags) selectVersions(versions []client.Version) (selected []client.Version, tooMany bool) {
-	if f.siblings == "" && f.wantsExactBytes() {
+	if f.siblingsMode == "" && f.wantsExactBytes() {
 		return cmdflag.SelectVersions(versions, cmdflag.SiblingsError)
 	}
-	return cmdflag.SelectVersions(versions, f.siblings)
+	return cmdflag.SelectVersions(versions, f.siblingsMode)
 }
 
 func showResult(env *cmdenv.Env, f *getFlags, key client.Key, r *client.Result) error {
@@ -164,7 +164,7 @@ func showVersions(env *cmdenv.Env, f *getFlags, versions []client.Version) error
 
 // printItemNotes prints a note to stderr if the item has siblings or an expiration time.
 func printItemNotes(env *cmdenv.Env, f *getFlags, key client.Key, r *client.Result, versions []client.Version) {
-	if n := render.CountValues(r.Versions); n > 1 && f.siblings == "" {
+	if n := render.CountValues(r.Versions); n > 1 && f.siblingsMode == "" {
 		env.Notef("Concurrent writes left %d siblings. To replace them with one value, run:\n  %s",
 			n, f.resolveSiblingsCommand(key, r.Context))
 	} else if at := render.LatestLiveVersion(versions)[0].Expires; !at.IsZero() && env.Output != cmdenv.JSON &&
@@ -202,8 +202,8 @@ func (f *getFlags) writeValue(versions []client.Version) error {
 	if render.CountValues(versions) > 1 {
 		value = render.ValueLines(versions)
 	}
-	if f.file != "" {
-		if err := cmdenv.WriteFile(f.file, value, 0o666); err != nil {
+	if f.outputFile != "" {
+		if err := cmdenv.WriteFile(f.outputFile, value, 0o666); err != nil {
 			return fmt.Errorf("--file: %w", err)
 		}
 		return nil

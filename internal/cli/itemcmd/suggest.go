@@ -14,7 +14,7 @@ import (
 // subcommand, such as "put". Its arguments are the item's partition key and, unless it is empty,
 // value. suggestedCommandLine adds --addr, -b and --sort as needed to locate the item, followed by
 // flags.
-func (f *requestFlags) commandLine(verb string, key client.Key, value string, flags ...string) string {
+func (f *requestFlags) suggestedCommandLine(verb string, key client.Key, value string, flags ...string) string {
 	arguments := []string{render.ShellQuote(key.Partition)}
 	if value != "" {
 		arguments = append(arguments, value)
@@ -46,7 +46,7 @@ func clusterFlags(env *cmdenv.Env) []string {
 
 // resolveSiblingsCommand returns the command line that replaces an item's siblings with one value.
 func (f *requestFlags) resolveSiblingsCommand(key client.Key, context client.Context) string {
-	return f.commandLine("put", key, "VALUE", "--context", context.String())
+	return f.suggestedCommandLine("put", key, "VALUE", "--context", context.String())
 }
 
 // sortKeyAdvice helps a user who may have forgotten --sort. If key has no sort key but other items

@@ -26,7 +26,7 @@ func transactionCommand(env *cmdenv.Env) *cobra.Command {
 		Example: `  starling txn write transfer.json --token order-17
   starling txn get accounts.json`,
 	}
-	cmd.AddCommand(transactionWriteCommand(env), snapshotCommand(env), tokenStatusCommand(env))
+	cmd.AddCommand(transactionWriteCommand(env), transactionGetCommand(env), transactionStatusCommand(env))
 	return cmd
 }
 
@@ -68,9 +68,9 @@ func transactionWriteCommand(env *cmdenv.Env) *cobra.Command {
 					return err
 				}
 				if commit.Repeated {
-					return showOutcome(env, commit, "already committed")
+					return showTransactionOutcome(env, commit, "already committed")
 				}
-				return showOutcome(env, commit, "committed")
+				return showTransactionOutcome(env, commit, "committed")
 			})
 		},
 	}
@@ -79,7 +79,7 @@ func transactionWriteCommand(env *cmdenv.Env) *cobra.Command {
 	return cmd
 }
 
-func snapshotCommand(env *cmdenv.Env) *cobra.Command {
+func transactionGetCommand(env *cmdenv.Env) *cobra.Command {
 	return &cobra.Command{
 		Use:   "get FILE",
 		Short: "Read the items in a JSON file as of one instant",
@@ -103,13 +103,13 @@ An absent item is not an error. With -o json, each item has a context for starli
 				if err != nil {
 					return err
 				}
-				return showSnapshot(env, refs, results)
+				return showSnapshotRead(env, refs, results)
 			})
 		},
 	}
 }
 
-func tokenStatusCommand(env *cmdenv.Env) *cobra.Command {
+func transactionStatusCommand(env *cmdenv.Env) *cobra.Command {
 	return &cobra.Command{
 		Use:   "status TOKEN",
 		Short: "Report whether a transaction has committed",
@@ -125,9 +125,9 @@ same token, which takes effect at most once.`,
 			}
 			result := map[string]bool{"committed": committed}
 			if committed {
-				return showOutcome(env, result, "committed")
+				return showTransactionOutcome(env, result, "committed")
 			}
-			return errors.Join(showOutcome(env, result, "not committed"), &cmdenv.SilentError{Code: cmdenv.ExitNotFound})
+			return errors.Join(showTransactionOutcome(env, result, "not committed"), &cmdenv.SilentError{Code: cmdenv.ExitNotFound})
 		}),
 	}
 }
@@ -158,7 +158,7 @@ func parseFile[T any](env *cmdenv.Env, name string, parse func([]byte) (T, error
 	return parsed, nil
 }
 
-func showOutcome(env *cmdenv.Env, result any, text string) error {
+func showTransactionOutcome(env *cmdenv.Env, result any, text string) error {
 	if env.Output == cmdenv.JSON {
 		return env.WriteJSON(result)
 	}
@@ -166,7 +166,7 @@ func showOutcome(env *cmdenv.Env, result any, text string) error {
 	return err
 }
 
-func showSnapshot(env *cmdenv.Env, refs []client.ItemRef, results []*client.Result) error {
+func showSnapshotRead(env *cmdenv.Env, refs []client.ItemRef, results []*client.Result) error {
 	if env.Output == cmdenv.JSON {
 		items := make([]render.Item, len(refs))
 		for i, r := range results {

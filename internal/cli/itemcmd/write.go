@@ -186,7 +186,7 @@ func showWriteResult(env *cmdenv.Env, f *requestFlags, key client.Key, verb stri
 	env.Response = w
 	if w.Versions > 1 {
 		env.Notef("The item now has %d concurrent versions (siblings). To view and resolve them, run: %s",
-			w.Versions, f.commandLine("get", key, ""))
+			w.Versions, f.suggestedCommandLine("get", key, ""))
 	}
 	switch env.Output {
 	case cmdenv.Raw:

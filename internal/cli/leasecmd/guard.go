@@ -38,7 +38,7 @@ const (
 	reportStopped           = "stopped"  // argument: the signal that stopped the command
 	reportRenewalMissed     = "late"     // the lease was not renewed in time
 	reportExited            = "ended"    // argument: the command's wait status
-	reportSurvivor          = "survivor" // argument: the ID of a process that could not be killed
+	reportUnkilledProcess   = "survivor" // argument: the ID of a process that could not be killed
 	reportDescendantsKilled = "swept"    // all descendants are dead, except the reported survivors
 )
 
@@ -57,13 +57,13 @@ type deadlines struct{ sigtermAt, sigkillAt time.Duration }
 // It does not read the clock or send signals.
 type killPolicy struct {
 	deadlines
-	termSent bool
+	sigtermSent bool
 }
 
 // extendDeadlines replaces the deadlines after a lease renewal. It has no effect once the command
 // has been sent SIGTERM.
 func (w *killPolicy) extendDeadlines(t deadlines) {
-	if !w.termSent {
+	if !w.sigtermSent {
 		w.deadlines = t
 	}
 }
@@ -74,10 +74,10 @@ func (w *killPolicy) dueSignal(now time.Duration) (syscall.Signal, time.Duration
 	switch {
 	case now >= w.sigkillAt:
 		return syscall.SIGKILL, 0
-	case now >= w.sigtermAt && !w.termSent:
-		w.termSent = true
+	case now >= w.sigtermAt && !w.sigtermSent:
+		w.sigtermSent = true
 		return syscall.SIGTERM, w.sigkillAt - now
-	case w.termSent:
+	case w.sigtermSent:
 		return 0, w.sigkillAt - now
 	}
 	return 0, w.sigtermAt - now
@@ -108,7 +108,7 @@ type guard struct {
 	// with msgWrapperResumed. The guard sends reportStopped when the command is suspended, as by
 	// Ctrl-Z, and the wrapper then suspends itself too. A positive count therefore means that the
 	// wrapper may be suspended.
-	unackedStops int
+	unackedStopReports int
 }
 
 // runGuard is the main function of the guard process. It runs the user's command, and kills all of
@@ -144,10 +144,10 @@ func runGuard(args []string) {
 	g.supervise(children)
 	survivors := killDescendants(g.commandPID, nil)
 	for _, pid := range survivors {
-		g.sendReport(reportSurvivor, pid)
+		g.sendReport(reportUnkilledProcess, pid)
 	}
 	g.sendReport(reportDescendantsKilled, "")
-	for g.commandEnded = true; g.unackedStops > 0 && g.fromWrapper != nil; {
+	for g.commandEnded = true; g.unackedStopReports > 0 && g.fromWrapper != nil; {
 		g.resumeWrapper()
 		g.waitForEvent(nil, pollInterval)
 	}
@@ -200,7 +200,7 @@ func (g *guard) supervise(children <-chan os.Signal) {
 			signalDescendants(g.commandPID, syscall.SIGTERM, syscall.SIGCONT)
 			continue
 		}
-		if g.unackedStops > 0 && g.fromWrapper != nil {
+		if g.unackedStopReports > 0 && g.fromWrapper != nil {
 			g.resumeWrapper()
 			next = min(next, pollInterval)
 		}
@@ -227,7 +227,7 @@ func (g *guard) handleWrapperMessage(order string, open bool) {
 		g.fromWrapper = nil
 		g.extendDeadlines(deadlines{sigtermAt: monotonicNow(), sigkillAt: g.sigkillAt})
 	} else if order == msgWrapperResumed {
-		g.unackedStops--
+		g.unackedStopReports--
 	} else if _, err := fmt.Sscanf(order, msgExtendDeadlines+" %d %d", &t.sigtermAt, &t.sigkillAt); err == nil {
 		g.extendDeadlines(t)
 	}
@@ -247,7 +247,7 @@ func (g *guard) reap() {
 			g.commandEnded = true
 			g.sendReport(reportExited, uint32(status))
 		default:
-			g.unackedStops++
+			g.unackedStopReports++
 			// Bits 8 to 15 of the status hold the signal that suspended the command.
 			// status.StopSignal is not used, because it does not report SIGSTOP on the BSDs.
 			g.sendReport(reportStopped, uint32(status)>>8&0xff)

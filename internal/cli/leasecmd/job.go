@@ -38,7 +38,7 @@ type job struct {
 	startFailure      string // why the command could not start
 	renewalMissed     bool   // the lease was not renewed in time
 	commandEnded      bool   // the command has exited, and waitStatus is valid
-	status            syscall.WaitStatus
+	waitStatus        syscall.WaitStatus
 	descendantsKilled bool  // the guard has finished killing the command's descendants
 	unkilledPIDs      []int // IDs of the processes that could not be killed
 }
@@ -130,7 +130,7 @@ func (j *job) supervise(lost <-chan struct{}, reports <-chan string) {
 			if !open {
 				return
 			}
-			j.handleReport(line)
+			j.handleGuardReport(line)
 			if signals = nil; j.commandPID != 0 && !j.commandEnded {
 				signals = j.signals
 			}
@@ -144,7 +144,7 @@ func (j *job) supervise(lost <-chan struct{}, reports <-chan string) {
 	}
 }
 
-func (j *job) handleReport(line string) {
+func (j *job) handleGuardReport(line string) {
 	kind, detail, _ := strings.Cut(line, " ")
 	number, _ := strconv.Atoi(detail) // 0 if the report has no numeric argument
 	switch kind {
@@ -159,8 +159,8 @@ func (j *job) handleReport(line string) {
 	case reportRenewalMissed:
 		j.renewalMissed = true
 	case reportExited:
-		j.commandEnded, j.status = true, syscall.WaitStatus(number)
-	case reportSurvivor:
+		j.commandEnded, j.waitStatus = true, syscall.WaitStatus(number)
+	case reportUnkilledProcess:
 		j.unkilledPIDs = append(j.unkilledPIDs, number)
 	case reportDescendantsKilled:
 		j.descendantsKilled = true

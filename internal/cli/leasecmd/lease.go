@@ -44,9 +44,9 @@ the item is deleted or expires, this protection lasts only until its tombstone i
 
 // leaseFlags holds the flags of the lease commands.
 type leaseFlags struct {
-	bucket, label, token string
-	ttl, wait            time.Duration
-	timeout              time.Duration
+	bucket, holderLabel, fencingToken string
+	ttl, maxAcquireWait               time.Duration
+	timeout                           time.Duration
 }
 
 func (f *leaseFlags) addBucketFlag(cmd *cobra.Command) {
@@ -58,15 +58,15 @@ func (f *leaseFlags) addAcquireFlags(cmd *cobra.Command) {
 	f.addBucketFlag(cmd)
 	host, _ := os.Hostname() // the label is only informational
 	cmd.Flags().DurationVar(&f.ttl, "ttl", lease.DefaultTTL, "how long the lease lasts without renewal, 1s to 24h")
-	cmd.Flags().DurationVar(&f.wait, "wait", 0,
+	cmd.Flags().DurationVar(&f.maxAcquireWait, "wait", 0,
 		"how long to wait for the lease to become available (default: do not wait)")
-	cmd.Flags().StringVar(&f.label, "label", "",
+	cmd.Flags().StringVar(&f.holderLabel, "label", "",
 		"name of the lease holder, shown by starling lease show (default: the hostname)")
 	cmd.PreRunE = func(*cobra.Command, []string) error {
 		f.timeout, _ = cmd.Flags().GetDuration("timeout") // cannot fail: the root command defines it
-		f.label = cmp.Or(f.label, host)
-		if f.wait < 0 {
-			return cmdenv.Usagef("invalid --wait %v: must not be negative", f.wait)
+		f.holderLabel = cmp.Or(f.holderLabel, host)
+		if f.maxAcquireWait < 0 {
+			return cmdenv.Usagef("invalid --wait %v: must not be negative", f.maxAcquireWait)
 		}
 		return nil
 	}
@@ -75,14 +75,14 @@ func (f *leaseFlags) addAcquireFlags(cmd *cobra.Command) {
 // addHolderFlags adds the flags of a command that only the lease holder can run.
 func (f *leaseFlags) addHolderFlags(cmd *cobra.Command) {
 	f.addBucketFlag(cmd)
-	cmd.Flags().StringVar(&f.token, "token", "", "fencing token printed by starling lease acquire")
+	cmd.Flags().StringVar(&f.fencingToken, "token", "", "fencing token printed by starling lease acquire")
 	_ = cmd.MarkFlagRequired("token") // fails only if the flag does not exist
 }
 
-func (f *leaseFlags) parseToken() (token uint64, err error) {
-	token, invalid := cmdflag.ParseHexID(f.token)
+func (f *leaseFlags) parseFencingToken() (token uint64, err error) {
+	token, invalid := cmdflag.ParseHexID(f.fencingToken)
 	if invalid {
-		return 0, cmdenv.Usagef("invalid --token %q: a fencing token must be 16 hex digits", f.token)
+		return 0, cmdenv.Usagef("invalid --token %q: a fencing token must be 16 hex digits", f.fencingToken)
 	}
 	return token, nil
 }
@@ -93,11 +93,11 @@ const defaultTimeout = 30 * time.Second
 // acquireOptions returns a context that limits the wait for a lease, and the options for acquiring
 // it.
 func (f *leaseFlags) acquireOptions(ctx context.Context) (context.Context, context.CancelFunc, []lease.Option) {
-	opts := []lease.Option{lease.Bucket(f.bucket), lease.TTL(f.ttl), lease.Label(f.label)}
-	if f.wait == 0 {
+	opts := []lease.Option{lease.Bucket(f.bucket), lease.TTL(f.ttl), lease.Label(f.holderLabel)}
+	if f.maxAcquireWait == 0 {
 		opts = append(opts, lease.NoWait())
 	}
-	ctx, cancel := context.WithTimeout(ctx, cmp.Or(f.wait, f.timeout, defaultTimeout))
+	ctx, cancel := context.WithTimeout(ctx, cmp.Or(f.maxAcquireWait, f.timeout, defaultTimeout))
 	return ctx, cancel, opts
 }
 
@@ -144,7 +144,7 @@ The exit code is 7 if you no longer hold the lease.`,
 		Example: `  starling lease renew nightly --token $TOKEN`,
 		Args:    cobra.ExactArgs(1),
 		RunE: env.ClientRunE(func(ctx context.Context, c *client.Client, args []string) error {
-			token, err := f.parseToken()
+			token, err := f.parseFencingToken()
 			if err != nil {
 				return err
 			}
@@ -177,7 +177,7 @@ The exit code is 7 if you no longer hold the lease.`,
 		Example: `  starling lease release nightly --token $TOKEN`,
 		Args:    cobra.ExactArgs(1),
 		RunE: env.ClientRunE(func(ctx context.Context, c *client.Client, args []string) error {
-			token, err := f.parseToken()
+			token, err := f.parseFencingToken()
 			if err != nil {
 				return err
 			}

@@ -99,7 +99,7 @@ func ignoredSignals() map[os.Signal]bool {
 
 // setDefaultSignalAction sets the disposition of sig to SIG_DFL until restore is called. It makes
 // the system call directly, because signal.Reset leaves the Go runtime's handler in place.
-func useDefaultAction(sig syscall.Signal) (restore func(), ok bool) {
+func setDefaultSignalAction(sig syscall.Signal) (restore func(), ok bool) {
 	type action [8]uint64 // larger than struct sigaction; all zeros mean SIG_DFL
 	const maskBytes = 8
 	swap := func(next, previous *action) bool {
@@ -113,7 +113,7 @@ func useDefaultAction(sig syscall.Signal) (restore func(), ok bool) {
 
 // makeSignalFatal arranges for sig to terminate this process, and reports whether it succeeded. It
 // disables core dumps, because a dump of this process could overwrite the command's core file.
-func prepareToDie(sig syscall.Signal) bool {
-	_, ok := useDefaultAction(sig)
+func makeSignalFatal(sig syscall.Signal) bool {
+	_, ok := setDefaultSignalAction(sig)
 	return sig == syscall.SIGKILL || ok && unix.Prctl(unix.PR_SET_DUMPABLE, 0, 0, 0, 0) == nil
 }

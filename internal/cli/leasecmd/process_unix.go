@@ -62,11 +62,11 @@ func ignoredSignals() map[os.Signal]bool {
 
 // setDefaultSignalAction always reports failure, because setting a signal's disposition to SIG_DFL
 // is implemented only on Linux.
-func useDefaultAction(syscall.Signal) (restore func(), ok bool) { return nil, false }
+func setDefaultSignalAction(syscall.Signal) (restore func(), ok bool) { return nil, false }
 
 // makeSignalFatal stops catching sig, and reports whether the Go runtime will let sig end the process
 // without a stack dump.
-func prepareToDie(sig syscall.Signal) bool {
+func makeSignalFatal(sig syscall.Signal) bool {
 	signal.Reset(sig)
 	return sig == syscall.SIGHUP || sig == syscall.SIGINT || sig == syscall.SIGTERM || sig == syscall.SIGKILL
 }

@@ -111,7 +111,7 @@ func runWithLease(
 	case !j.commandEnded:
 		return errors.New("the command was killed because the guard process that supervised it exited unexpectedly")
 	}
-	return propagateExitStatus(j.status, j.terminal != nil)
+	return propagateExitStatus(j.waitStatus, j.terminal != nil)
 }
 
 // propagateExitStatus returns an error that makes lease run exit with the command's exit code. If a

@@ -75,7 +75,7 @@ const signalDeliveryTimeout = time.Second
 // dieBySignal ends this process with a signal. It returns only if the signal cannot end the
 // process, as in the init process of a container.
 func dieBySignal(sig syscall.Signal) {
-	if os.Getpid() != 1 && prepareToDie(sig) && syscall.Kill(os.Getpid(), sig) == nil {
+	if os.Getpid() != 1 && makeSignalFatal(sig) && syscall.Kill(os.Getpid(), sig) == nil {
 		time.Sleep(signalDeliveryTimeout)
 	}
 }

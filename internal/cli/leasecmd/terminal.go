@@ -114,7 +114,7 @@ func suspend(target int, sig syscall.Signal) {
 	resumed := make(chan os.Signal, 1)
 	signal.Notify(resumed, syscall.SIGCONT)
 	defer signal.Stop(resumed)
-	if restore, ok := useDefaultAction(sig); ok {
+	if restore, ok := setDefaultSignalAction(sig); ok {
 		defer restore()
 	} else {
 		sig = syscall.SIGSTOP

@@ -38,11 +38,11 @@ starling user revoke-token.`,
 					"expires": humanize.Time(token.Expires), "id": token.ID,
 				})
 			}
-			noteTokenID(env, token)
+			printTokenID(env, token)
 			_, err = fmt.Fprintf(env.Stdout, "AWS_ACCESS_KEY_ID=%s\nAWS_SECRET_ACCESS_KEY=%s\n", keyID, secretKey)
 			return err
 		}),
 	}
-	cmd.Flags().DurationVar(&ttl, "ttl", defaultTokenTTL, "how long the key is valid, at most 8784h (366 days)")
+	cmd.Flags().DurationVar(&ttl, "ttl", defaultAccessTokenTTL, "how long the key is valid, at most 8784h (366 days)")
 	return cmd
 }

@@ -15,7 +15,7 @@ import (
 )
 
 // defaultJoinTokenValidity is the default validity period of a join token.
-const defaultTokenValidity = time.Hour
+const defaultJoinTokenValidity = time.Hour
 
 func certTokenCommand(env *cmdenv.Env) *cobra.Command {
 	var dir, node string
@@ -59,7 +59,7 @@ impersonate the new node.`,
 	}
 	cmd.Flags().StringVar(&dir, "dir", defaultCertDir, "CA directory created by starling cert init")
 	cmd.Flags().StringVar(&node, "name", "", "name of the new node; must match its --name setting")
-	cmd.Flags().DurationVar(&validity, "valid", defaultTokenValidity, "how long the token is valid")
+	cmd.Flags().DurationVar(&validity, "valid", defaultJoinTokenValidity, "how long the token is valid")
 	cmd.Flags().StringSliceVar(&hosts, "host", nil, "host names and IP addresses to include in the certificate, "+
 		"for clients that verify host names, such as browsers")
 	return cmd

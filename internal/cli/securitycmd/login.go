@@ -19,7 +19,7 @@ import (
 )
 
 // defaultAccessTokenTTL is the default lifetime of tokens and access keys.
-const defaultTokenTTL = 90 * 24 * time.Hour
+const defaultAccessTokenTTL = 90 * 24 * time.Hour
 
 func loginCommand(env *cmdenv.Env) *cobra.Command {
 	return &cobra.Command{
@@ -56,7 +56,7 @@ password, or reads it from the first line of stdin.`,
 					return err
 				}
 				env.Notef("Logged in as %s until %s.", args[0], token.Expires.Local().Format("Mon 15:04"))
-				noteTokenID(env, token)
+				printTokenID(env, token)
 				return nil
 			})
 		},
@@ -177,17 +177,17 @@ authenticate with a certificate.`,
 					"token": token.Text(), "expires": humanize.Time(token.Expires), "id": token.ID,
 				})
 			}
-			noteTokenID(env, token)
+			printTokenID(env, token)
 			_, err = fmt.Fprintln(env.Stdout, token.Text())
 			return err
 		}),
 	}
-	cmd.Flags().DurationVar(&ttl, "ttl", defaultTokenTTL, "how long the token is valid, at most 8784h (366 days)")
+	cmd.Flags().DurationVar(&ttl, "ttl", defaultAccessTokenTTL, "how long the token is valid, at most 8784h (366 days)")
 	return cmd
 }
 
 // printTokenID prints a new token's ID on stderr, because scripts read the token from stdout.
-func noteTokenID(env *cmdenv.Env, token client.Token) {
+func printTokenID(env *cmdenv.Env, token client.Token) {
 	if token.ID != "" {
 		env.Notef("Token ID: %s", token.ID)
 	}

@@ -35,16 +35,16 @@ A name that starts with '@' is a role. Grant permissions to the role, then grant
 }
 
 // permissionScopeFlags holds the flags that set the scope of a permission.
-type scopeFlags struct{ bucket, prefix string }
+type permissionScopeFlags struct{ bucket, prefix string }
 
-func (f *scopeFlags) register(cmd *cobra.Command) {
+func (f *permissionScopeFlags) register(cmd *cobra.Command) {
 	cmd.Flags().StringVarP(&f.bucket, "bucket", "b", "", "bucket name, or a pattern that ends with '*'")
 	cmd.Flags().StringVar(&f.prefix, "prefix", "", "limit the permission to partition keys with this prefix")
 }
 
 // parseGrants returns one grant for each entry of names. An entry is a permission, or a role if it
 // starts with '@'. The parameter "to" names the user or role that receives the grants.
-func (f *scopeFlags) parseGrants(to string, names []string) (out []client.Grant, err error) {
+func (f *permissionScopeFlags) parseGrants(to string, names []string) (out []client.Grant, err error) {
 	for _, name := range names {
 		g := client.Grant{To: to}
 		if role, ok := strings.CutPrefix(name, "@"); ok {
@@ -65,7 +65,7 @@ func (f *scopeFlags) parseGrants(to string, names []string) (out []client.Grant,
 }
 
 func userGrantCommand(env *cmdenv.Env) *cobra.Command {
-	var f scopeFlags
+	var f permissionScopeFlags
 	cmd := &cobra.Command{
 		Use:   "grant NAME PERMISSION...",
 		Short: "Grant permissions or roles to a user or role",
@@ -94,7 +94,7 @@ the bucket. A permission on a name pattern applies to all matching buckets, incl
 }
 
 func userRevokeCommand(env *cmdenv.Env) *cobra.Command {
-	var f scopeFlags
+	var f permissionScopeFlags
 	cmd := &cobra.Command{
 		Use:   "revoke NAME [PERMISSION...]",
 		Short: "Revoke permissions or roles from a user or role",

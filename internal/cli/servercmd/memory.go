@@ -33,16 +33,16 @@ func applyMemoryLimit(
 		budget, limit.Source = c.MemoryBudget(max(soft+soft/4, 1)), "GOMEMLIMIT"
 	}
 	if soft := debug.SetMemoryLimit(-1); soft < math.MaxInt64 {
-		goLimit = wholeMiB(config.Bytes(soft))
+		goLimit = formatWholeMiB(config.Bytes(soft))
 	}
 	log.Info("derived the memory budget from the memory limit",
-		"limit", wholeMiB(budget.Limit), "source", limit.Source, "go_limit", goLimit, "budget", budget)
+		"limit", formatWholeMiB(budget.Limit), "source", limit.Source, "go_limit", goLimit, "budget", budget)
 	if budget.Shortfall > 0 {
 		log.Warn("the caches and memtables leave too little of the memory limit for requests, so the node may be "+
 			"killed under load; raise the limit, or lower --cache-bytes, --item-cache-bytes, --memtable-bytes or "+
 			"--max-value-bytes",
-			"limit", wholeMiB(budget.Limit), "caches_and_memtables", wholeMiB(c.HeapTarget()),
-			"shortfall", wholeMiB(budget.Shortfall))
+			"limit", formatWholeMiB(budget.Limit), "caches_and_memtables", formatWholeMiB(c.HeapTarget()),
+			"shortfall", formatWholeMiB(budget.Shortfall))
 	}
 	if c.MaxInFlightBytes != config.Default().MaxInFlightBytes && budget.LargeRequests < c.MaxInFlightBytes {
 		log.Warn("the memory limit lowers --max-in-flight-bytes for large requests; raise the limit or lower "+
@@ -52,4 +52,4 @@ func applyMemoryLimit(
 }
 
 // formatWholeMiB formats a size, rounded up to a multiple of 1 MiB.
-func wholeMiB(size config.Bytes) string { return ((size + 1<<20 - 1) >> 20 << 20).String() }
+func formatWholeMiB(size config.Bytes) string { return ((size + 1<<20 - 1) >> 20 << 20).String() }

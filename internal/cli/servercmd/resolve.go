@@ -33,7 +33,7 @@ type hostResolver interface {
 func startWhenResolvable(ctx context.Context, o node.Options) (*node.Node, error) {
 	names, deadline := o.Config.OwnHostNames(), time.Now().Add(resolveTimeout)
 	for {
-		if err := awaitNames(ctx, net.DefaultResolver, names, deadline, o.Logger); err != nil {
+		if err := awaitHostNamesResolved(ctx, net.DefaultResolver, names, deadline, o.Logger); err != nil {
 			return nil, err
 		}
 		// node.Start resolves the names again, and may ask a different DNS server that does not
@@ -49,7 +49,7 @@ func startWhenResolvable(ctx context.Context, o node.Options) (*node.Node, error
 
 // awaitHostNamesResolved returns when all names resolve. It fails at the deadline or when ctx is
 // done.
-func awaitNames(
+func awaitHostNamesResolved(
 	ctx context.Context, resolver hostResolver, names []config.HostName, deadline time.Time, log *slog.Logger,
 ) error {
 	waitCtx, cancel := context.WithDeadline(ctx, deadline)

@@ -41,7 +41,7 @@ func TestAwaitNames(t *testing.T) {
 				var log strings.Builder
 				start := time.Now()
 				names := []config.HostName{{Setting: "gossip-advertise", Host: "db-0"}}
-				err := awaitNames(ctx, lateDNS(start.Add(c.recordAt)), names, start.Add(resolveTimeout),
+				err := awaitHostNamesResolved(ctx, lateDNS(start.Add(c.recordAt)), names, start.Add(resolveTimeout),
 					slog.New(slog.NewTextHandler(&log, nil)))
 				if (err == nil) != (c.wantErr == "") || err != nil && !strings.Contains(err.Error(), c.wantErr) {
 					t.Errorf("got error %v, want %q", err, c.wantErr)

@@ -37,7 +37,7 @@ const (
 	// A request that outlasts permitTTL may be waiting for a hung peer, which is no sign of
 	// overload. Such requests lower the concurrency limit only if less than
 	// 1/minFastFractionDivisor (a quarter) of all requests in the sampling window were fast.
-	fastShareDivisor = 4
+	minFastFractionDivisor = 4
 	// maxSlowThreshold is the latency above which a request always counts as slow, however high the
 	// unloaded latency is. It is below permitTTL, so that a request can count as slow before its
 	// permit expires.
@@ -166,7 +166,7 @@ func (c *Controller) adjustLimit() {
 	constrained := c.hitLimit || 2*c.peakInFlight > c.limit
 	switch {
 	case c.numDone == 0 && c.numExpired == 0: // no samples
-	case 2*c.numSlow > c.numDone || fastShareDivisor*(c.numDone-c.numSlow) < c.numDone+c.numExpired:
+	case 2*c.numSlow > c.numDone || minFastFractionDivisor*(c.numDone-c.numSlow) < c.numDone+c.numExpired:
 		if constrained || 2*c.numShed > c.numDone { // shedding signals overload even at low concurrency
 			c.limit = max(c.opts.Min, min(c.limit, c.peakInFlight)*3/4)
 		}

@@ -17,8 +17,8 @@ const (
 	// Blocked Acquire calls (waiters) get permits in FIFO order. A waiter becomes stale after
 	// waiterStaleAfter, and newer waiters then go first. To avoid starvation, one in every
 	// staleWaiterGrantInterval permits still goes to a stale waiter.
-	waiterStaleAfter    = 100 * time.Millisecond
-	grantsPerStaleGrant = 4
+	waiterStaleAfter         = 100 * time.Millisecond
+	staleWaiterGrantInterval = 4
 )
 
 // LimitExceededError indicates that a request was rejected by the limiter. It was not executed and
@@ -59,7 +59,7 @@ type waiter struct {
 
 // Permit represents one in-flight request. The holder must call End.
 type Permit struct {
-	l               *Limiter
+	limiter         *Limiter
 	inFlightAtStart int // requests in flight when the permit was issued, including this one
 	start           time.Time
 	// expiresAt uses the monotonic clock of package time, because the clock passed to NewLimiter
@@ -142,7 +142,7 @@ func (l *Limiter) tryAcquireLocked() *Permit {
 	if inFlightAtStart == 0 {
 		return nil
 	}
-	p := &Permit{l: l, inFlightAtStart: inFlightAtStart, start: now, expiresAt: time.Now().Add(permitTTL),
+	p := &Permit{limiter: l, inFlightAtStart: inFlightAtStart, start: now, expiresAt: time.Now().Add(permitTTL),
 		prev: l.newest}
 	if l.newest == nil {
 		l.oldest = p
@@ -173,8 +173,8 @@ func (l *Limiter) expirePermits() {
 // AddQueueTime adds d to the latency that is recorded for p's request. d is how long the request
 // waited before it acquired p.
 func (p *Permit) AddQueueTime(d time.Duration) {
-	p.l.mu.Lock()
-	defer p.l.mu.Unlock()
+	p.limiter.mu.Lock()
+	defer p.limiter.mu.Unlock()
 	p.start = p.start.Add(-d)
 }
 
@@ -198,8 +198,8 @@ func (p *Permit) End(outcome Outcome) {
 	if p == nil {
 		return
 	}
-	p.l.mu.Lock()
-	defer p.l.mu.Unlock()
+	p.limiter.mu.Lock()
+	defer p.limiter.mu.Unlock()
 	p.endLocked(outcome)
 }
 
@@ -208,7 +208,7 @@ func (p *Permit) endLocked(outcome Outcome) {
 		return
 	}
 	p.ended = true
-	l := p.l
+	l := p.limiter
 	l.remove(p)
 	now := l.now()
 	l.controller.Release(now, now.Sub(p.start), p.inFlightAtStart, outcome)
@@ -234,7 +234,7 @@ func (l *Limiter) nextWaiter(now time.Time) int {
 	i, _ := slices.BinarySearchFunc(l.waiters, now.Add(-waiterStaleAfter), func(w *waiter, at time.Time) int {
 		return w.enqueuedAt.Compare(at)
 	})
-	if i == len(l.waiters) || i > 0 && l.numGrants%grantsPerStaleGrant == 0 {
+	if i == len(l.waiters) || i > 0 && l.numGrants%staleWaiterGrantInterval == 0 {
 		return i - 1
 	}
 	return i

@@ -40,7 +40,7 @@ type Budget struct {
 
 	// antiEntropySem is held while this node runs an anti-entropy session (a comparison of its
 	// replicas with a peer's), so that only one runs at a time.
-	sessionSem     chan struct{}
+	antiEntropySem chan struct{}
 	throttledNanos atomic.Int64 // total time that anti-entropy waited in SessionSlot.Yield
 
 	latencyCounts [numLatencyBuckets]atomic.Uint32 // client latency histogram since the last tick
@@ -61,7 +61,7 @@ type Budget struct {
 	// Client latencies are accumulated over one or more ticks (see tickInterval) into a sample,
 	// which then adjusts the throttle. These fields hold the unfinished sample: its latency
 	// histogram, its age in ticks, and whether repair ran during it.
-	sampleCounts      [numLatencyBuckets]uint32
+	sampleHistogram   [numLatencyBuckets]uint32
 	sampleAgeTicks    int
 	repairRanInSample bool
 }
@@ -76,7 +76,7 @@ const (
 // New returns a Budget that starts at the maximum repair rate.
 func New(s Settings) *Budget {
 	b := &Budget{
-		settings: s, sessionSem: make(chan struct{}, 1),
+		settings: s, antiEntropySem: make(chan struct{}, 1),
 		throttle: throttle{maxRate: float64(s.RepairRate), rate: float64(s.RepairRate),
 			maxSlowdown: s.MaxSlowdown},
 		Repair:          newByteLimiter(s.RepairRate, maxBurstBytes),
@@ -85,7 +85,7 @@ func New(s Settings) *Budget {
 		adaptiveLimiter: ByteLimiter{rate.NewLimiter(rate.Inf, adaptiveBurstBytes)},
 	}
 	b.Stream = &StreamLimiter{
-		b: b, byteLimiter: newByteLimiter(s.StreamRate, maxBurstBytes),
+		budget: b, byteLimiter: newByteLimiter(s.StreamRate, maxBurstBytes),
 		requestLimiter: rate.NewLimiter(rate.Inf, PageRequestCost),
 	}
 	return b
@@ -124,19 +124,19 @@ func (b *Budget) InRepairWindow() bool {
 // SessionSlot is a handle on the lock that lets a node run only one anti-entropy session (a
 // comparison with a peer) at a time.
 type SessionSlot struct {
-	b    *Budget
-	held bool
+	budget *Budget
+	held   bool
 }
 
 // AcquireSlot blocks until no other anti-entropy session is running. The caller must call Release.
 func (b *Budget) AcquireSlot(ctx context.Context) (*SessionSlot, error) {
-	t := &SessionSlot{b: b}
+	t := &SessionSlot{budget: b}
 	return t, t.acquire(ctx)
 }
 
 func (t *SessionSlot) acquire(ctx context.Context) error {
 	select {
-	case t.b.sessionSem <- struct{}{}:
+	case t.budget.antiEntropySem <- struct{}{}:
 		t.held = true
 		return nil
 	case <-ctx.Done():
@@ -147,9 +147,9 @@ func (t *SessionSlot) acquire(ctx context.Context) error {
 // Release frees the slot. It is a no-op if the slot is not held.
 func (t *SessionSlot) Release() {
 	if t.held {
-		t.b.repairRan.Store(true)
+		t.budget.repairRan.Store(true)
 		t.held = false
-		<-t.b.sessionSem
+		<-t.budget.antiEntropySem
 	}
 }
 
@@ -159,9 +159,9 @@ func (t *SessionSlot) Release() {
 // lets an on-demand session run during the wait.
 func (t *SessionSlot) Yield(ctx context.Context, cost int) error {
 	t.Release()
-	began := t.b.settings.Now()
-	err := t.b.WaitForThrottle(ctx, cost)
-	t.b.throttledNanos.Add(int64(max(t.b.settings.Now().Sub(began), 0)))
+	began := t.budget.settings.Now()
+	err := t.budget.WaitForThrottle(ctx, cost)
+	t.budget.throttledNanos.Add(int64(max(t.budget.settings.Now().Sub(began), 0)))
 	if err != nil {
 		return err
 	}

@@ -86,12 +86,12 @@ func (b *Budget) RunThrottle(ctx context.Context) {
 func (b *Budget) tick() {
 	b.mu.Lock()
 	defer b.mu.Unlock()
-	b.repairRanInSample = b.repairRan.Swap(false) || len(b.sessionSem) > 0 || b.repairRanInSample
+	b.repairRanInSample = b.repairRan.Swap(false) || len(b.antiEntropySem) > 0 || b.repairRanInSample
 	total, recent := 0, 0
 	for i := range b.latencyCounts {
 		count := b.latencyCounts[i].Swap(0)
-		b.sampleCounts[i] += count
-		total, recent = total+int(b.sampleCounts[i]), recent+int(count)
+		b.sampleHistogram[i] += count
+		total, recent = total+int(b.sampleHistogram[i]), recent+int(count)
 	}
 	b.recentRequests.Store(int64(recent))
 	b.sampleAgeTicks++
@@ -101,12 +101,12 @@ func (b *Budget) tick() {
 	}
 	s := sample{requests: total, repairIdle: !b.repairRanInSample, peerClientsSlow: remoteSlow}
 	for i, tail := numLatencyBuckets-1, total/100; i >= 0; i-- {
-		if tail -= int(b.sampleCounts[i]); tail < 0 {
+		if tail -= int(b.sampleHistogram[i]); tail < 0 {
 			s.p99 = bucketUpperBound(i)
 			break
 		}
 	}
-	b.sampleCounts, b.sampleAgeTicks, b.repairRanInSample = [numLatencyBuckets]uint32{}, 0, false
+	b.sampleHistogram, b.sampleAgeTicks, b.repairRanInSample = [numLatencyBuckets]uint32{}, 0, false
 	b.clientsSlow.Store(b.throttle.observe(s))
 	if b.throttle.rate >= b.throttle.maxRate {
 		b.adaptiveLimiter.SetLimit(rate.Inf)

@@ -144,17 +144,17 @@ func TestTurns(t *testing.T) {
 			t.Error("two are at work at once")
 		}
 		other.Release()
-		if err := <-let; err != nil || b.ThrottledTime() != time.Minute || len(b.sessionSem) != 1 {
+		if err := <-let; err != nil || b.ThrottledTime() != time.Minute || len(b.antiEntropySem) != 1 {
 			t.Errorf("%v, after %v", err, b.ThrottledTime())
 		}
 		ctx, cancel := context.WithTimeout(t.Context(), time.Second)
 		defer cancel()
-		if err := patient.Yield(ctx, 1<<10); err == nil || len(b.sessionSem) != 0 {
-			t.Errorf("it ended with %v, and %d turns are taken", err, len(b.sessionSem))
+		if err := patient.Yield(ctx, 1<<10); err == nil || len(b.antiEntropySem) != 0 {
+			t.Errorf("it ended with %v, and %d turns are taken", err, len(b.antiEntropySem))
 		}
 		other = take()
 		patient.Release()
-		if len(b.sessionSem) != 1 {
+		if len(b.antiEntropySem) != 1 {
 			t.Error("one took the turn of another away")
 		}
 		other.Release()

@@ -28,14 +28,14 @@ const (
 	PageRequestCost    = 2
 	// When a node that this node streams from reports that it is serving clients, the report
 	// remains valid for sourceLoadReportTTL. Nodes re-evaluate their client load about that often.
-	sourceClientsTTL = 2 * time.Second
+	sourceLoadReportTTL = 2 * time.Second
 )
 
 // StreamLimiter limits the rate at which ranges are streamed to this node during a rebalance. It
 // considers client load on the source nodes as well as on this node. A joining node has no clients
 // yet, but streaming to it can slow down the clients of the source nodes.
 type StreamLimiter struct {
-	b              *Budget
+	budget         *Budget
 	byteLimiter    ByteLimiter
 	requestLimiter *rate.Limiter
 
@@ -44,8 +44,8 @@ type StreamLimiter struct {
 	lastUsed  time.Time // time of the last call to updateRatesLocked
 	// sourceReplied is set once any source has replied. sourceLastHadClientsAt is when a source
 	// last reported active clients.
-	sourceReplied         bool
-	lastSourceClientsTime time.Time
+	sourceReplied          bool
+	sourceLastHadClientsAt time.Time
 }
 
 // slowStart tracks how many times the initial streaming rate has been doubled. It does no I/O and
@@ -87,7 +87,7 @@ func (g *slowStart) maybeAdjust(now time.Time) {
 // if streaming was active within the last rampInterval. Each new ring epoch briefly interrupts
 // streaming, and such an interruption should not restart slow start.
 func (p *StreamLimiter) Begin() {
-	now := p.b.settings.Now()
+	now := p.budget.settings.Now()
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	if now.Sub(p.lastUsed) >= rampInterval {
@@ -100,17 +100,17 @@ func (p *StreamLimiter) Begin() {
 // fetched page of items, which is charged to [Budget.WaitForThrottle].
 func (p *StreamLimiter) WaitForRequest(ctx context.Context, steps, cost int) error {
 	p.UpdateRates()
-	if err := p.requestLimiter.WaitN(ctx, steps); err != nil || p.b.settings.StreamRate == 0 {
+	if err := p.requestLimiter.WaitN(ctx, steps); err != nil || p.budget.settings.StreamRate == 0 {
 		return err
 	}
-	return p.b.WaitForThrottle(ctx, cost)
+	return p.budget.WaitForThrottle(ctx, cost)
 }
 
 // UpdateRates recomputes the rate limits. It should be called about once a second while streaming.
 func (p *StreamLimiter) UpdateRates() {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	p.updateRatesLocked(p.b.settings.Now())
+	p.updateRatesLocked(p.budget.settings.Now())
 }
 
 // WaitBytes blocks until the byte rate admits the given size. It is called after a page is fetched,
@@ -123,13 +123,13 @@ func (p *StreamLimiter) WaitBytes(ctx context.Context, bytes int) error {
 // latency is too high. If neither the sources nor this node have clients, slow start is skipped and
 // the rate rises to the configured maximum at once.
 func (p *StreamLimiter) ObserveSource(clients, slow bool) {
-	localClients, localSlow := p.b.ClientLoad()
-	now := p.b.settings.Now()
+	localClients, localSlow := p.budget.ClientLoad()
+	now := p.budget.settings.Now()
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	p.sourceReplied = true
 	if clients {
-		p.lastSourceClientsTime = now
+		p.sourceLastHadClientsAt = now
 		p.slowStart.observe(slow)
 	}
 	if localClients {
@@ -143,12 +143,12 @@ func (p *StreamLimiter) ObserveSource(clients, slow bool) {
 func (p *StreamLimiter) NoClients() bool {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	return p.noClientsLocked(p.b.settings.Now())
+	return p.noClientsLocked(p.budget.settings.Now())
 }
 
 func (p *StreamLimiter) noClientsLocked(now time.Time) bool {
-	localClients, _ := p.b.ClientLoad()
-	return !localClients && p.sourceReplied && now.Sub(p.lastSourceClientsTime) >= sourceClientsTTL
+	localClients, _ := p.budget.ClientLoad()
+	return !localClients && p.sourceReplied && now.Sub(p.sourceLastHadClientsAt) >= sourceLoadReportTTL
 }
 
 // updateRatesLocked sets the rates of byteLimiter and requestLimiter. If Settings.StreamRate is 0,
@@ -156,7 +156,7 @@ func (p *StreamLimiter) noClientsLocked(now time.Time) bool {
 func (p *StreamLimiter) updateRatesLocked(now time.Time) {
 	p.lastUsed = now
 	p.slowStart.maybeAdjust(now)
-	maxRate := p.b.settings.StreamRate
+	maxRate := p.budget.settings.StreamRate
 	switch {
 	case maxRate == 0:
 	case p.noClientsLocked(now):

@@ -58,7 +58,7 @@ func TestClientsOfSources(t *testing.T) {
 		expect("without clients", true, most, rate.Inf)
 		p.ObserveSource(true, true)
 		expect("a source has clients", false, initialByteRate, initialRequestCostRate)
-		time.Sleep(sourceClientsTTL)
+		time.Sleep(sourceLoadReportTTL)
 		expect("later", true, most, rate.Inf)
 		p.ObserveSource(true, false)
 		time.Sleep(rampInterval)

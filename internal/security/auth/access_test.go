@@ -267,7 +267,7 @@ func TestTable(t *testing.T) {
 			methods = append(methods, m.StreamName)
 		}
 		for _, m := range methods {
-			if _, listed := rules[fmt.Sprintf("/%s/%s", service.ServiceName, m)]; !listed {
+			if _, listed := rulesByMethod[fmt.Sprintf("/%s/%s", service.ServiceName, m)]; !listed {
 				t.Errorf("%s.%s has no row in table.go: say which right it takes", service.ServiceName, m)
 			}
 		}
@@ -281,12 +281,12 @@ func TestTableOfSessions(t *testing.T) {
 		"change": pb.KV_Change_FullMethodName}
 	for i := range bodies.Len() {
 		name := string(bodies.Get(i).Name())
-		if _, listed := rules[rows[name]]; !listed {
+		if _, listed := rulesByMethod[rows[name]]; !listed {
 			t.Errorf("%q of a session has no row in table.go: say which right it takes", name)
 		}
 	}
 	own := &pb.OwnRequest{Bucket: "letters", Key: &pb.ItemKey{PartitionKey: []byte("box")}}
-	rights := &Permissions{users: map[string][]grant{
+	rights := &Permissions{grantsByUser: map[string][]grant{
 		"reader": {{grantee: "reader", permission: pb.Right_RIGHT_READ, bucket: "letters", bucketID: 1}}, "writer": {{grantee: "writer", permission: pb.Right_RIGHT_WRITE, bucket: "letters", bucketID: 1}},
 	}}
 	for user, may := range map[string]bool{"reader": true, "writer": false, "stranger": false, AdminUser: true} {

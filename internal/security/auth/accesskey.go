@@ -50,7 +50,7 @@ func (k *macKeys) accessKey(id string, payload []byte) AccessKey {
 	return AccessKey{
 		ID:     id,
 		Secret: secret.New(hex.EncodeToString(computeMAC(k.accessKeySecret, payload))),
-		Token:  k.sealToken(payload),
+		Token:  k.signToken(payload),
 	}
 }
 
@@ -79,7 +79,7 @@ func (m *Manager) LookUpAccessKey(id string, now time.Time) (AccessKey, error) {
 }
 
 // parseAccessKeyID verifies the tag of an access key ID and decodes its claims.
-func (p *snapshot) parseAccessKeyID(id string, now time.Time) (*parsedToken, error) {
+func (p *accessListView) parseAccessKeyID(id string, now time.Time) (*parsedToken, error) {
 	encoded, ok := strings.CutPrefix(id, accessKeyIDPrefix)
 	if !ok || len(id) > maxAccessKeyIDLen {
 		return nil, errUnknownAccessKey

@@ -53,7 +53,7 @@ func TestAlteredAccessKeyIDs(t *testing.T) {
 func TestAccessKeyFormat(t *testing.T) {
 	const id = "SLK1BIBWC4DQBGVGH4TM2NW3LYDW"
 	const want = "ae7db1833fbef9e80a9a832f60e8528c046c03f4ebbef8d9d9b45f4ea3c894dc"
-	parsed, err := newSnapshot(&Document{keys: keyring.Ring{{}}}).parseAccessKeyID(id, noon)
+	parsed, err := newAccessListView(&Document{keys: keyring.Ring{{}}}).parseAccessKeyID(id, noon)
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -17,7 +17,7 @@ func (m *Manager) ArchiveCopy() (ArchiveCopy, error) { return newArchiveCopy(m.c
 
 // DecodeArchiveCopy is the inverse of ArchiveCopy.Bytes.
 func DecodeArchiveCopy(raw []byte) (ArchiveCopy, error) {
-	d, err := decode(raw)
+	d, err := decodeDocument(raw)
 	if err != nil {
 		return ArchiveCopy{}, err
 	}
@@ -165,7 +165,7 @@ func (m *Manager) Import(b *Backup, apply bool) (out ImportResult, err error) {
 		}
 		next := d.withEntries(maps.Clone(d.entries))
 		next.passwords = mergePasswords(d.passwords, nil)
-		local := collectLocalNames(d)
+		local := collectExistingPrincipals(d)
 		for _, g := range b.grants {
 			if g.bucketID != 0 {
 				if g.bucketID, err = m.opts.Buckets.BucketID(g.bucket); err != nil && apply {
@@ -193,7 +193,7 @@ func (m *Manager) Import(b *Backup, apply bool) (out ImportResult, err error) {
 }
 
 // existingPrincipals describes the users and roles of a cluster before an import.
-type localNames struct {
+type existingPrincipals struct {
 	// namesInUse holds the names that have a grant or a password, and the roles that have a member.
 	namesInUse map[string]bool
 	// removedUsers holds the users who have no grant and whose password was removed. Import skips
@@ -206,8 +206,8 @@ type localNames struct {
 	revokedGrants map[grant]bool
 }
 
-func collectLocalNames(d *Document) localNames {
-	l := localNames{make(map[string]bool), make(map[string]bool), make(map[grant]bool)}
+func collectExistingPrincipals(d *Document) existingPrincipals {
+	l := existingPrincipals{make(map[string]bool), make(map[string]bool), make(map[grant]bool)}
 	for g, e := range d.entries {
 		if !e.active() {
 			g.bucketID = 0
@@ -230,7 +230,7 @@ func collectLocalNames(d *Document) localNames {
 
 // addGrant adds the archived grant g to d and records the outcome in i. It skips a grant that is
 // already active or that this cluster has revoked.
-func (i *ImportResult) addGrant(d *Document, local localNames, g grant, at causal.HLC) {
+func (i *ImportResult) addGrant(d *Document, local existingPrincipals, g grant, at causal.HLC) {
 	unbound := g
 	unbound.bucketID = 0
 	switch {
@@ -247,7 +247,7 @@ func (i *ImportResult) addGrant(d *Document, local localNames, g grant, at causa
 	}
 }
 
-func (i *ImportResult) addPassword(d *Document, local localNames, user string, p passwordState) {
+func (i *ImportResult) addPassword(d *Document, local existingPrincipals, user string, p passwordState) {
 	switch existing, known := d.passwords[user]; {
 	case !known:
 		d.passwords[user] = p
@@ -258,7 +258,7 @@ func (i *ImportResult) addPassword(d *Document, local localNames, user string, p
 	}
 }
 
-func (i *ImportResult) recordNameCollision(local localNames, name string) {
+func (i *ImportResult) recordNameCollision(local existingPrincipals, name string) {
 	if local.namesInUse[name] {
 		i.MergedNames = append(i.MergedNames, name)
 	}

@@ -132,7 +132,7 @@ func (d Document) withEncoding() (*Document, error) {
 }
 
 // decodeDocument parses a Document that was received from another node or read from disk.
-func decode(raw []byte) (*Document, error) {
+func decodeDocument(raw []byte) (*Document, error) {
 	var wire pb.AccessDocument
 	if err := proto.Unmarshal(raw, &wire); err != nil {
 		return nil, fmt.Errorf("the permission list is corrupt: %w", err)

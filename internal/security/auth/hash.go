@@ -44,7 +44,7 @@ func (c argon2Params) within(limit argon2Params) bool {
 // hash is an Argon2id password hash with its parameters and salt.
 type hash struct {
 	argon2Params
-	salt, sum []byte
+	salt, digest []byte
 }
 
 // newHash hashes password with a random salt. It is deliberately slow.
@@ -53,7 +53,7 @@ func newHash(password secret.Text, random io.Reader) (hash, error) {
 	if _, err := io.ReadFull(random, h.salt); err != nil {
 		return hash{}, err
 	}
-	h.sum = h.derive(password, digestBytes)
+	h.digest = h.derive(password, digestBytes)
 	return h, nil
 }
 
@@ -63,14 +63,14 @@ func (h hash) derive(password secret.Text, size int) []byte {
 
 // matches reports whether h is the hash of password. A mismatch takes as long as a match.
 func (h hash) matches(password secret.Text) bool {
-	return subtle.ConstantTimeCompare(h.derive(password, len(h.sum)), h.sum) == 1
+	return subtle.ConstantTimeCompare(h.derive(password, len(h.digest)), h.digest) == 1
 }
 
 // encode returns h in the standard PHC string format.
 func (h hash) encode() string {
 	b := base64.RawStdEncoding
 	return fmt.Sprintf("$argon2id$v=%d$m=%d,t=%d,p=%d$%s$%s", argon2.Version, h.memoryKiB, h.passes, h.threads,
-		b.EncodeToString(h.salt), b.EncodeToString(h.sum))
+		b.EncodeToString(h.salt), b.EncodeToString(h.digest))
 }
 
 var errInvalidHash = errors.New("the password hash is corrupt or was written by a newer Starling release")
@@ -86,8 +86,8 @@ func parseHash(text string) (h hash, err error) {
 	}
 	var saltErr, sumErr error
 	h.salt, saltErr = base64.RawStdEncoding.DecodeString(fields[4])
-	h.sum, sumErr = base64.RawStdEncoding.DecodeString(fields[5])
-	if errors.Join(saltErr, sumErr) != nil || len(h.sum) < 16 || !h.within(maxCost) || h.encode() != text {
+	h.digest, sumErr = base64.RawStdEncoding.DecodeString(fields[5])
+	if errors.Join(saltErr, sumErr) != nil || len(h.digest) < 16 || !h.within(maxCost) || h.encode() != text {
 		return hash{}, errInvalidHash
 	}
 	return h, nil

@@ -65,33 +65,33 @@ type Authenticator struct {
 // One client address may use at most a sixteenth of the limit, so that it cannot lock out other
 // clients.
 type admissionCounter struct {
-	mu     sync.Mutex
-	total  int
-	byAddr map[string]int
+	mu            sync.Mutex
+	total         int
+	callersByAddr map[string]int
 }
 
 // tryAdmit counts a new caller from addr and returns true, unless that would exceed a limit. An
 // admitted caller must call release.
-func (c *admissionCounter) enter(addr string, limit int) bool {
+func (c *admissionCounter) tryAdmit(addr string, limit int) bool {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	if c.total >= limit || c.byAddr[addr] >= limit/16 {
+	if c.total >= limit || c.callersByAddr[addr] >= limit/16 {
 		return false
 	}
-	if c.byAddr == nil {
-		c.byAddr = make(map[string]int)
+	if c.callersByAddr == nil {
+		c.callersByAddr = make(map[string]int)
 	}
 	c.total++
-	c.byAddr[addr]++
+	c.callersByAddr[addr]++
 	return true
 }
 
-func (c *admissionCounter) leave(addr string) {
+func (c *admissionCounter) release(addr string) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	c.total--
-	if c.byAddr[addr]--; c.byAddr[addr] == 0 {
-		delete(c.byAddr, addr)
+	if c.callersByAddr[addr]--; c.callersByAddr[addr] == 0 {
+		delete(c.callersByAddr, addr)
 	}
 }
 
@@ -182,16 +182,16 @@ func (l *Authenticator) SetPassword(ctx context.Context, user string, password s
 // acquireHashSlot waits for a hashing slot for the client at addr. It returns ErrTooManyLogins if
 // too many callers are waiting.
 func (l *Authenticator) acquireHashSlot(ctx context.Context, addr string) (release func(), err error) {
-	if !l.hashAdmission.enter(addr, maxHashWaiters+cap(l.hashSem)) {
+	if !l.hashAdmission.tryAdmit(addr, maxHashWaiters+cap(l.hashSem)) {
 		return nil, ErrTooManyLogins
 	}
 	done, err := workers.Acquire(ctx, l.hashSem)
 	if err != nil {
-		l.hashAdmission.leave(addr)
+		l.hashAdmission.release(addr)
 		return nil, err
 	}
 	return func() {
 		done()
-		l.hashAdmission.leave(addr)
+		l.hashAdmission.release(addr)
 	}, nil
 }

@@ -137,7 +137,7 @@ func TestConcurrentLoginLimit(t *testing.T) {
 	var clock causal.HLC
 	l := NewAuthenticator(newKeyed(t, 1, &clock), 1, func() time.Time { return noon }, rand.Reader)
 	l.hashSem <- struct{}{} // somebody's password is being hashed, without end
-	l.hashAdmission.enter("", maxHashWaiters)
+	l.hashAdmission.tryAdmit("", maxHashWaiters)
 	waiting := func() int {
 		l.hashAdmission.mu.Lock()
 		defer l.hashAdmission.mu.Unlock()
@@ -165,7 +165,7 @@ func TestConcurrentLoginLimit(t *testing.T) {
 			t.Error(err)
 		}
 	}
-	if n := waiting(); n != 1 || len(l.hashAdmission.byAddr) != 1 {
+	if n := waiting(); n != 1 || len(l.hashAdmission.callersByAddr) != 1 {
 		t.Errorf("%d are still counted", n)
 	}
 }
@@ -174,10 +174,10 @@ func TestConcurrentLoginLimit(t *testing.T) {
 func TestPerAddressLoginLimit(t *testing.T) {
 	var c admissionCounter
 	n := 0
-	for c.enter("192.0.2.1", maxHashWaiters) {
+	for c.tryAdmit("192.0.2.1", maxHashWaiters) {
 		n++
 	}
-	if n != maxHashWaiters/16 || !c.enter("192.0.2.2", maxHashWaiters) {
+	if n != maxHashWaiters/16 || !c.tryAdmit("192.0.2.2", maxHashWaiters) {
 		t.Errorf("one address has %d of %d places", n, maxHashWaiters)
 	}
 }

@@ -52,26 +52,26 @@ type Options struct {
 type Manager struct {
 	opts    Options
 	mu      sync.Mutex // serializes updates, including their disk writes
-	current atomic.Pointer[snapshot]
+	current atomic.Pointer[accessListView]
 	// revocationCutoffMs is a time in Unix milliseconds. Tokens that expired before it are invalid
 	// anyway, so their revocations are no longer stored. It is guarded by mu.
 	revocationCutoffMs int64
 }
 
 // accessListView is an immutable Document together with the lookup data that is derived from it.
-type snapshot struct {
+type accessListView struct {
 	doc           *Document
 	permissions   *Permissions
 	tokenKeys     []*macKeys // keys that sign bearer tokens; entry i is derived from doc.keys[i]
-	revokedTokens map[tokenRef]bool
+	revokedTokens map[tokenIDHash]bool
 }
 
-func newSnapshot(d *Document) *snapshot {
-	revoked := make(map[tokenRef]bool, len(d.revokedTokens))
+func newAccessListView(d *Document) *accessListView {
+	revoked := make(map[tokenIDHash]bool, len(d.revokedTokens))
 	for _, id := range d.revokedTokens {
-		revoked[refOf(id)] = true
+		revoked[hashTokenID(id)] = true
 	}
-	return &snapshot{d, d.permissions(), deriveTokenKeys(d.keys), revoked}
+	return &accessListView{d, d.permissions(), deriveTokenKeys(d.keys), revoked}
 }
 
 // Open returns a Manager for the access list stored on disk.
@@ -81,11 +81,11 @@ func Open(o Options) (*Manager, error) {
 	if err != nil {
 		return nil, fmt.Errorf("failed to read the permission list: %w", err)
 	}
-	doc, err := decode(raw)
+	doc, err := decodeDocument(raw)
 	if err != nil {
 		return nil, err
 	}
-	m.current.Store(newSnapshot(doc))
+	m.current.Store(newAccessListView(doc))
 	return m, nil
 }
 
@@ -102,7 +102,7 @@ func (m *Manager) Fingerprint() uint64 { return m.current.Load().doc.fingerprint
 
 // Merge merges another node's encoded access list into the local one.
 func (m *Manager) Merge(raw []byte) error {
-	other, err := decode(raw)
+	other, err := decodeDocument(raw)
 	if err != nil {
 		return err
 	}
@@ -159,7 +159,7 @@ func (m *Manager) applyAndPersist(change func(*Document) (*Document, error)) (ch
 	if err := m.opts.Store.SetMeta(documentMetaKey, next.bytes); err != nil {
 		return false, fmt.Errorf("failed to save the permission list: %w", err)
 	}
-	m.current.Store(newSnapshot(next))
+	m.current.Store(newAccessListView(next))
 	return true, nil
 }
 

@@ -33,7 +33,7 @@ type Requirement struct {
 }
 
 // Permissions holds each user's effective grants, with roles expanded. It is immutable.
-type Permissions struct{ users map[string][]grant }
+type Permissions struct{ grantsByUser map[string][]grant }
 
 func (d *Document) permissions() *Permissions {
 	direct := make(map[string][]grant)
@@ -42,10 +42,10 @@ func (d *Document) permissions() *Permissions {
 			direct[g.grantee] = append(direct[g.grantee], g)
 		}
 	}
-	r := &Permissions{users: make(map[string][]grant, len(direct))}
+	r := &Permissions{grantsByUser: make(map[string][]grant, len(direct))}
 	for name := range direct {
 		if !strings.HasPrefix(name, rolePrefix) {
-			r.users[name] = expandRoles(direct, name, make(map[string]bool))
+			r.grantsByUser[name] = expandRoles(direct, name, make(map[string]bool))
 		}
 	}
 	return r
@@ -73,7 +73,7 @@ func (r *Permissions) Allows(user string, n Requirement) bool {
 	if user == AdminUser {
 		return true
 	}
-	for _, g := range r.users[user] {
+	for _, g := range r.grantsByUser[user] {
 		if g.covers(&n) {
 			return true
 		}

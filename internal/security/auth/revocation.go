@@ -80,26 +80,26 @@ func IsTokenID(text string) bool {
 
 // tokenIDHash is a short hash of a token ID. A bearer token contains such a hash for each of its
 // ancestors: the token that was used to create it, the token used to create that one, and so on.
-type tokenRef [tokenRefBytes]byte
+type tokenIDHash [tokenIDHashBytes]byte
 
-const tokenRefBytes = 12
+const tokenIDHashBytes = 12
 
-func refOf(id string) tokenRef {
+func hashTokenID(id string) tokenIDHash {
 	sum := sha256.Sum256([]byte(id))
-	return tokenRef(sum[:tokenRefBytes])
+	return tokenIDHash(sum[:tokenIDHashBytes])
 }
 
 // checkNotRevoked returns an error if the token or one of its ancestors was revoked.
-func (p *snapshot) checkNotRevoked(t *parsedToken) error {
+func (p *accessListView) checkNotRevoked(t *parsedToken) error {
 	if len(p.revokedTokens) == 0 {
 		return nil
 	}
 	id := t.id()
-	if p.revokedTokens[refOf(id)] {
+	if p.revokedTokens[hashTokenID(id)] {
 		return fmt.Errorf("token %s was revoked", id)
 	}
-	for ancestor := range slices.Chunk(t.claims.GetAncestors(), tokenRefBytes) {
-		if p.revokedTokens[tokenRef(ancestor)] {
+	for ancestor := range slices.Chunk(t.claims.GetAncestors(), tokenIDHashBytes) {
+		if p.revokedTokens[tokenIDHash(ancestor)] {
 			return fmt.Errorf("token %s was created with a token that has since been revoked", id)
 		}
 	}
@@ -127,7 +127,7 @@ func (m *Manager) ResolveTokenID(text string, byAdmin bool, now time.Time) (stri
 	if id == "" {
 		return "", ErrTokenID
 	}
-	if !byAdmin && !m.current.Load().revokedTokens[refOf(id)] {
+	if !byAdmin && !m.current.Load().revokedTokens[hashTokenID(id)] {
 		if _, err := m.VerifyToken(text, now); err != nil {
 			return "", fmt.Errorf("%w: %w", ErrRevokeNeedsAdmin, err)
 		}

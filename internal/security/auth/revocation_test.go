@@ -74,7 +74,7 @@ func TestLongestTokenChain(t *testing.T) {
 		parent = token.Text.Reveal()
 		m.wantHolder(t, "a token in the chain", parent, noon, user)
 	}
-	if _, err := m.NewChildToken(user, parent, noon, time.Hour); !errors.Is(err, ErrTokenChain) {
+	if _, err := m.NewChildToken(user, parent, noon, time.Hour); !errors.Is(err, ErrTokenChainTooLong) {
 		t.Errorf("got %v, want ErrTokenChain", err)
 	}
 }

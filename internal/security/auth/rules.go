@@ -41,14 +41,14 @@ func (check *permissionCheck) bucketID(name string) uint64 {
 	return id
 }
 
-func (check *permissionCheck) requireCluster(right pb.Right) {
+func (check *permissionCheck) requireClusterPermission(right pb.Right) {
 	check.require(Requirement{Right: right})
 }
 
 // requireSelfOrAdmin requires the admin permission unless the caller is the named user.
 func (check *permissionCheck) requireSelfOrAdmin(user string) {
 	if user != check.user {
-		check.requireCluster(pb.Right_RIGHT_ADMIN)
+		check.requireClusterPermission(pb.Right_RIGHT_ADMIN)
 	}
 }
 
@@ -82,7 +82,7 @@ func anyUser(any, *permissionCheck) {}
 
 // clusterRule returns a rule that requires the given cluster-wide permission.
 func clusterRule(right pb.Right) rule {
-	return func(_ any, check *permissionCheck) { check.requireCluster(right) }
+	return func(_ any, check *permissionCheck) { check.requireClusterPermission(right) }
 }
 
 // requestRule adapts a rule for requests of type R. It denies requests of any other type.
@@ -139,15 +139,15 @@ func requireManage(r interface{ GetName() string }, check *permissionCheck) {
 // bucket being restored, so it requires the admin permission, as starting a restore does.
 func cancelTaskRule(r *pb.CancelTaskRequest, check *permissionCheck) {
 	if strings.HasPrefix(r.GetId(), "restore:") {
-		check.requireCluster(pb.Right_RIGHT_ADMIN)
+		check.requireClusterPermission(pb.Right_RIGHT_ADMIN)
 	}
-	check.requireCluster(pb.Right_RIGHT_OPERATE)
+	check.requireClusterPermission(pb.Right_RIGHT_OPERATE)
 }
 
 // activityRule requires the view permission. A request for a sample of a bucket's conflicts
 // also needs the read permission on that bucket, because the reply contains item keys.
 func activityRule(r *pb.GetActivityRequest, check *permissionCheck) {
-	check.requireCluster(pb.Right_RIGHT_VIEW)
+	check.requireClusterPermission(pb.Right_RIGHT_VIEW)
 	if bucket := r.GetConflicts().GetSampleBucket(); bucket != "" {
 		check.requireBucket(pb.Right_RIGHT_READ, bucket)
 	}
@@ -195,7 +195,7 @@ func uploadRule(u Upload, check *permissionCheck) {
 // rulesByMethod holds the permission rule for each gRPC method of the client port, for each call
 // that exists only inside a KV.Session stream, and for each protected HTTP route. Calls without an
 // entry are denied.
-var rules = map[string]rule{
+var rulesByMethod = map[string]rule{
 	pb.KV_Get_FullMethodName: requestRule(func(r *pb.GetRequest, check *permissionCheck) {
 		check.requirePartition(pb.Right_RIGHT_READ, r.GetBucket(), r.GetKey().GetPartitionKey())
 	}),
@@ -329,7 +329,7 @@ var rules = map[string]rule{
 		// because the caller could authenticate as the token's user anyway. Manager.ResolveTokenID
 		// checks that the token is valid.
 		if IsTokenID(r.GetToken()) {
-			check.requireCluster(pb.Right_RIGHT_ADMIN)
+			check.requireClusterPermission(pb.Right_RIGHT_ADMIN)
 		}
 	}),
 	pb.Cluster_SetPassword_FullMethodName: requestRule(func(r *pb.SetPasswordRequest, check *permissionCheck) {
@@ -393,7 +393,7 @@ var rules = map[string]rule{
 // Authorize returns a *DeniedError if user may not make a call. method is a full gRPC method name
 // or an HTTP path pattern. buckets may be nil if the call does not name a bucket.
 func (r *Permissions) Authorize(user, method string, req any, buckets Buckets) error {
-	needs, listed := rules[method]
+	needs, listed := rulesByMethod[method]
 	if !listed {
 		return &DeniedError{User: user}
 	}

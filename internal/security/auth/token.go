@@ -33,9 +33,9 @@ const (
 
 // Errors from issuing and verifying tokens.
 var (
-	ErrNoKeys     = errors.New("the nodes have not established the shared keys for tokens yet; try again in a moment")
-	ErrTokenTTL   = fmt.Errorf("the token lifetime must be between 1 second and %d days", MaxTokenTTL/(24*time.Hour))
-	ErrTokenChain = fmt.Errorf("the token used for this request is the last in a chain of %d tokens "+
+	ErrNoKeys            = errors.New("the nodes have not established the shared keys for tokens yet; try again in a moment")
+	ErrTokenTTL          = fmt.Errorf("the token lifetime must be between 1 second and %d days", MaxTokenTTL/(24*time.Hour))
+	ErrTokenChainTooLong = fmt.Errorf("the token used for this request is the last in a chain of %d tokens "+
 		"and cannot create another; log in again, or connect with a certificate", maxTokenAncestors+1)
 	errUnknownToken = errors.New(
 		"the token was not issued by this cluster, or the cluster's keys have since been rotated")
@@ -70,12 +70,12 @@ func deriveTokenKeys(keys keyring.Ring) []*macKeys {
 }
 
 // acceptedKeys returns the HMAC keys that rotation has not yet retired.
-func (p *snapshot) acceptedKeys(now time.Time) []*macKeys {
+func (p *accessListView) acceptedKeys(now time.Time) []*macKeys {
 	return p.tokenKeys[:len(p.doc.keys.AcceptedKeys(now, tokenKeyGracePeriod))]
 }
 
 // signToken returns the text of a bearer token: payload (the encoded claims) followed by its MAC.
-func (k *macKeys) sealToken(payload []byte) secret.Text {
+func (k *macKeys) signToken(payload []byte) secret.Text {
 	return secret.New(TokenPrefix + tokenEncoding.EncodeToString(slices.Concat(payload, computeMAC(k.token, payload))))
 }
 
@@ -107,9 +107,9 @@ func (m *Manager) NewChildToken(user, parent string, now time.Time, ttl time.Dur
 		if err != nil {
 			return Token{}, err
 		}
-		ref := refOf(t.id())
-		if ancestors = append(t.claims.GetAncestors(), ref[:]...); len(ancestors) > maxTokenAncestors*tokenRefBytes {
-			return Token{}, ErrTokenChain
+		ref := hashTokenID(t.id())
+		if ancestors = append(t.claims.GetAncestors(), ref[:]...); len(ancestors) > maxTokenAncestors*tokenIDHashBytes {
+			return Token{}, ErrTokenChainTooLong
 		}
 	}
 	return p.issueToken(user, ancestors, now.Add(ttl), now)
@@ -117,7 +117,7 @@ func (m *Manager) NewChildToken(user, parent string, now time.Time, ttl time.Dur
 
 // issueToken returns a token that is bound to the current version of the user's password. Any later
 // password change invalidates it.
-func (p *snapshot) issueToken(user string, ancestors []byte, expires, now time.Time) (Token, error) {
+func (p *accessListView) issueToken(user string, ancestors []byte, expires, now time.Time) (Token, error) {
 	stored := p.doc.passwords[user]
 	switch {
 	case len(p.tokenKeys) == 0:
@@ -138,7 +138,7 @@ func (p *snapshot) issueToken(user string, ancestors []byte, expires, now time.T
 		return Token{}, err
 	}
 	t := parsedToken{claims, payload, p.tokenKeys[keyIndex]}
-	return Token{t.keys.sealToken(payload), time.UnixMilli(expires.UnixMilli()), t.id()}, nil
+	return Token{t.keys.signToken(payload), time.UnixMilli(expires.UnixMilli()), t.id()}, nil
 }
 
 // TokenExpires returns the expiration time of a token that VerifyToken has accepted.
@@ -164,7 +164,7 @@ func (t *parsedToken) id() string {
 }
 
 // parseToken verifies a token's MAC and decodes its claims.
-func (p *snapshot) parseToken(text string, now time.Time) (*parsedToken, error) {
+func (p *accessListView) parseToken(text string, now time.Time) (*parsedToken, error) {
 	encoded, ok := strings.CutPrefix(text, TokenPrefix)
 	// Reject line breaks explicitly, because the base64 decoder silently skips them.
 	if !ok || len(text) > maxTokenLen || strings.ContainsAny(encoded, "\r\n") {
@@ -186,7 +186,7 @@ func (p *snapshot) parseToken(text string, now time.Time) (*parsedToken, error) 
 // decodeClaims decodes a payload that the caller has authenticated with keys.
 func decodeClaims(payload []byte, keys *macKeys) (*parsedToken, error) {
 	claims := new(pb.TokenClaims)
-	if proto.Unmarshal(payload, claims) != nil || len(claims.GetAncestors())%tokenRefBytes != 0 {
+	if proto.Unmarshal(payload, claims) != nil || len(claims.GetAncestors())%tokenIDHashBytes != 0 {
 		return nil, errUnknownToken
 	}
 	return &parsedToken{claims, payload, keys}, nil
@@ -216,7 +216,7 @@ func (m *Manager) VerifyToken(text string, now time.Time) (user string, err erro
 }
 
 // checkValid returns an error if a token has expired or was invalidated.
-func (p *snapshot) checkValid(t *parsedToken, now time.Time) error {
+func (p *accessListView) checkValid(t *parsedToken, now time.Time) error {
 	password := p.doc.passwords[t.claims.GetUser()]
 	switch expires := time.UnixMilli(t.claims.GetExpiresMs()); {
 	case !now.Before(expires):

@@ -165,7 +165,7 @@ func BenchmarkHolder(b *testing.B) {
 		b.Fatal(err)
 	}
 	m := &Manager{}
-	m.current.Store(newSnapshot(d))
+	m.current.Store(newAccessListView(d))
 	token, err := m.NewToken("app", noon, time.Hour)
 	if err != nil {
 		b.Fatal(err)

@@ -198,14 +198,14 @@ func (k *Manager) readDir() (files dirFiles, err error) {
 		}
 	}
 	if files.needsIssuer() && files[4] == nil {
-		files[2], files[3], err = readSecretPair(k.opts.Dir)
+		files[2], files[3], err = readKubernetesKeyPair(k.opts.Dir)
 		return files, err
 	}
 	return files, nil
 }
 
 // readKubernetesKeyPair reads tls.crt and tls.key. Both results are nil if tls.crt does not exist.
-func readSecretPair(dir string) (cert, key []byte, err error) {
+func readKubernetesKeyPair(dir string) (cert, key []byte, err error) {
 	if cert, err = os.ReadFile(filepath.Join(dir, SecretCertFile)); errors.Is(err, os.ErrNotExist) {
 		return nil, nil, nil
 	}
@@ -239,7 +239,7 @@ func (k *Manager) load(ctx context.Context, files dirFiles) (*certState, error) 
 	if authorityCert == nil {
 		return nil, fmt.Errorf("%s is missing; create a certificate directory with starling cert init", CACertFile)
 	}
-	trust, err := k.parseTrust(authorityCert)
+	trust, err := k.parseTrustPolicy(authorityCert)
 	if err != nil {
 		return nil, err
 	}
@@ -275,7 +275,7 @@ func (k *Manager) load(ctx context.Context, files dirFiles) (*certState, error) 
 // loadEnrolled builds a certState from credentials that another node issued (an enrollment) and
 // persists the enrollment.
 func (k *Manager) loadEnrolled(files dirFiles, h *enrollment) (*certState, error) {
-	trust, err := k.parseTrust(h.Authorities)
+	trust, err := k.parseTrustPolicy(h.Authorities)
 	if err != nil {
 		return nil, err
 	}
@@ -301,7 +301,7 @@ func (k *Manager) newCertState(trust identity.TrustPolicy, pair identity.KeyPair
 }
 
 // parseTrustPolicy returns a policy that trusts the given PEM-encoded CA certificates.
-func (k *Manager) parseTrust(authorities []byte) (identity.TrustPolicy, error) {
+func (k *Manager) parseTrustPolicy(authorities []byte) (identity.TrustPolicy, error) {
 	roots, err := identity.ParseCertificates(authorities)
 	if err != nil {
 		return identity.TrustPolicy{}, fmt.Errorf("%s: %w", CACertFile, err)

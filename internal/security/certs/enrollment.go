@@ -177,7 +177,7 @@ func (k *Manager) validateTicket(t identity.Ticket) error {
 		return err
 	}
 	name, err := identity.FromCertificate(presented[0])
-	now, remedy := k.opts.Now(), k.joinTokenHint()
+	now, remedy := k.opts.Now(), k.newJoinTokenAdvice()
 	switch {
 	case err != nil:
 		return err
@@ -197,7 +197,7 @@ func (k *Manager) validateTicket(t identity.Ticket) error {
 	return nil
 }
 
-func (k *Manager) joinTokenHint() string {
+func (k *Manager) newJoinTokenAdvice() string {
 	return "create a new join token with starling cert token --name " + k.opts.Node
 }
 
@@ -231,7 +231,7 @@ func (k *Manager) renewTicket(ctx context.Context, t identity.Ticket) (identity.
 		return t, outdatedErr
 	}
 	if numOtherCA > 0 && numOtherCA == len(failure.reasons) {
-		return t, fmt.Errorf("the cluster now uses a different CA; %s (%s)", k.joinTokenHint(), failure.reasons[0])
+		return t, fmt.Errorf("the cluster now uses a different CA; %s (%s)", k.newJoinTokenAdvice(), failure.reasons[0])
 	}
 	return t, failure
 }
@@ -273,7 +273,7 @@ func (k *Manager) renewTicketFrom(ctx context.Context, addr string, t identity.T
 	case err != nil:
 		return t, fmt.Errorf("%s: %s", addr, status.Convert(err).Message())
 	case reply.GetOutdated():
-		return t, &outdatedCAError{k.joinTokenHint()}
+		return t, &outdatedCAError{k.newJoinTokenAdvice()}
 	}
 	if err := k.verifyIssued(next, t.Authorities); err != nil {
 		return t, fmt.Errorf("%s: %w", addr, err)
@@ -284,7 +284,7 @@ func (k *Manager) renewTicketFrom(ctx context.Context, addr string, t identity.T
 // verifyIssued checks that an already trusted CA signed the new certificate. This proves that the
 // issuer holds the CA key. A node without that key therefore cannot make this node trust new CAs.
 func (k *Manager) verifyIssued(next identity.Ticket, trustedCAs []byte) error {
-	trust, err := k.parseTrust(trustedCAs)
+	trust, err := k.parseTrustPolicy(trustedCAs)
 	if err != nil {
 		return err
 	}
@@ -304,7 +304,7 @@ func (k *Manager) dial(ctx context.Context, addr string, t identity.Ticket) (net
 	if err != nil {
 		return nil, nil, err
 	}
-	trust, err := k.parseTrust(t.Authorities)
+	trust, err := k.parseTrustPolicy(t.Authorities)
 	if err != nil {
 		return nil, nil, err
 	}

@@ -67,8 +67,8 @@ func (n *Network) dial(ctx context.Context, out link, to netip.AddrPort) (*conn,
 		network: n, link: out, local: netip.AddrPortFrom(out.from, sourcePort), remote: to, in: inbound, out: outbound,
 	}
 	far := &conn{network: n, link: out.reverse(), local: near.remote, remote: near.local, in: outbound, out: inbound}
-	if n.o.Intercept != nil {
-		near.filter, far.filter = n.o.Intercept(out.from.String(), to.String())
+	if n.opts.Intercept != nil {
+		near.filter, far.filter = n.opts.Intercept(out.from.String(), to.String())
 	}
 	n.mu.Lock()
 	defer n.mu.Unlock()

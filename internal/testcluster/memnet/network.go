@@ -46,7 +46,7 @@ type LinkState struct {
 // Network connects hosts by IP address. It is safe for concurrent use.
 type Network struct {
 	mu          sync.Mutex
-	o           Options
+	opts        Options
 	links       map[link]LinkState
 	linkChanged chan struct{} // closed and replaced when a link changes
 	transports  map[netip.AddrPort]*Transport
@@ -69,7 +69,7 @@ func New(o Options) *Network {
 		o.Rand = rand.New(rand.NewPCG(1, 2))
 	}
 	return &Network{
-		o: o, links: map[link]LinkState{}, linkChanged: make(chan struct{}),
+		opts: o, links: map[link]LinkState{}, linkChanged: make(chan struct{}),
 		transports: map[netip.AddrPort]*Transport{},
 		listeners:  map[netip.AddrPort]*listener{}, conns: map[*conn]struct{}{},
 	}
@@ -79,7 +79,7 @@ func New(o Options) *Network {
 func (n *Network) SetLoss(loss, duplicate float64) {
 	n.mu.Lock()
 	defer n.mu.Unlock()
-	n.o.Loss, n.o.Duplicate = loss, duplicate
+	n.opts.Loss, n.opts.Duplicate = loss, duplicate
 }
 
 // BytesSent returns the total bytes sent in packets and streams, including lost ones.
@@ -93,11 +93,11 @@ func (n *Network) UpdateLink(from, to string, change func(*LinkState)) {
 	w := n.links[l]
 	change(&w)
 	n.links[l] = w
-	n.wake()
+	n.notifyLinkChanged()
 }
 
 // notifyLinkChanged wakes all goroutines waiting for a link. The caller must hold n.mu.
-func (n *Network) wake() {
+func (n *Network) notifyLinkChanged() {
 	close(n.linkChanged)
 	n.linkChanged = make(chan struct{})
 }
@@ -115,7 +115,7 @@ func (n *Network) Heal() {
 	n.mu.Lock()
 	defer n.mu.Unlock()
 	clear(n.links)
-	n.wake()
+	n.notifyLinkChanged()
 }
 
 // Kill disconnects the host of addr as a power failure would: its ports are removed, its streams
@@ -208,9 +208,9 @@ func (n *Network) latency(l link) time.Duration {
 
 // latencyLocked returns a random latency. The caller must hold n.mu.
 func (n *Network) latencyLocked(w LinkState) time.Duration {
-	d := n.o.MinLatency + w.Delay
-	if spread := n.o.MaxLatency - n.o.MinLatency + w.Jitter; spread > 0 {
-		d += time.Duration(n.o.Rand.Int64N(int64(spread)))
+	d := n.opts.MinLatency + w.Delay
+	if spread := n.opts.MaxLatency - n.opts.MinLatency + w.Jitter; spread > 0 {
+		d += time.Duration(n.opts.Rand.Int64N(int64(spread)))
 	}
 	return d
 }

@@ -63,7 +63,7 @@ func (t *Transport) WriteTo(b []byte, addr string) (time.Time, error) {
 	n.mu.Lock()
 	defer n.mu.Unlock()
 	n.send(t.addr, to, b)
-	if n.o.Duplicate > 0 && n.o.Rand.Float64() < n.o.Duplicate {
+	if n.opts.Duplicate > 0 && n.opts.Rand.Float64() < n.opts.Duplicate {
 		n.send(t.addr, to, b)
 	}
 	return now, nil
@@ -71,7 +71,7 @@ func (t *Transport) WriteTo(b []byte, addr string) (time.Time, error) {
 
 // send makes one delivery attempt. The caller must hold n.mu.
 func (n *Network) send(from, to netip.AddrPort, b []byte) {
-	if n.links[link{from.Addr(), to.Addr()}].Cut || n.o.Loss > 0 && n.o.Rand.Float64() < n.o.Loss {
+	if n.links[link{from.Addr(), to.Addr()}].Cut || n.opts.Loss > 0 && n.opts.Rand.Float64() < n.opts.Loss {
 		return
 	}
 	b = slices.Clone(b) // the sender may use its buffer again

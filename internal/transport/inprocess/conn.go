@@ -67,7 +67,7 @@ func (c *Conn) Invoke(ctx context.Context, method string, request, reply any, op
 		return status.Errorf(codes.Unimplemented, "%s cannot be called in-process", method)
 	}
 	scope, _ := ctx.Value(scopeKey{}).(*Scope)
-	if scope.isFull() {
+	if scope.holdsLargeReply() {
 		return errScopeFull
 	}
 	reportPeer(opts)

@@ -17,8 +17,8 @@ import (
 // ResourceExhausted and have no effect. This keeps a caller from accumulating large replies, and
 // from deadlocking by waiting for quota that the same caller holds.
 type Scope struct {
-	mu   sync.Mutex
-	held []*frames.TrackedMessage
+	mu          sync.Mutex
+	heldReplies []*frames.TrackedMessage
 }
 
 type scopeKey struct{}
@@ -37,10 +37,10 @@ func WithScope(ctx context.Context) (context.Context, *Scope) {
 func (s *Scope) Release() {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	for _, reply := range s.held {
+	for _, reply := range s.heldReplies {
 		reply.OnRelease()
 	}
-	s.held = nil
+	s.heldReplies = nil
 }
 
 // hold keeps reply's memory quota reserved until Release is called. If s is nil, it frees the quota
@@ -52,14 +52,14 @@ func (s *Scope) hold(reply *frames.TrackedMessage) {
 	}
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	s.held = append(s.held, reply)
+	s.heldReplies = append(s.heldReplies, reply)
 }
 
-func (s *Scope) isFull() bool {
+func (s *Scope) holdsLargeReply() bool {
 	if s == nil {
 		return false
 	}
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	return len(s.held) > 0
+	return len(s.heldReplies) > 0
 }

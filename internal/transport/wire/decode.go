@@ -12,7 +12,7 @@ import (
 // The caller must therefore not reuse b if it is longer than MaxCopiedBytes.
 func Unmarshal(b []byte, m proto.Message) error {
 	proto.Reset(m)
-	r := reader{b: b}
+	r := reader{unread: b}
 	switch m := m.(type) {
 	case *pb.Frame:
 		r.fixed64Field(2, &m.Hlc)
@@ -53,7 +53,7 @@ func decodeRepeated[M any, P interface {
 // convention. Each request gets two allocations of its own, one for its message structs and one for
 // a copy of its bytes, so that retaining a key does not keep the whole frame in memory.
 func decodeRequest(b []byte) (m *pb.PeerRequest) {
-	r := reader{b: b}
+	r := reader{unread: b}
 	var id, timeout, epoch uint64
 	readVarintField(&r, 1, &id)
 	readVarintField(&r, 2, &timeout)
@@ -67,7 +67,7 @@ func decodeRequest(b []byte) (m *pb.PeerRequest) {
 			item  pb.ItemAddress
 		}
 		in, w := r.cloneNested(), &alloc.write
-		w.Item = decodeItem(&in, &alloc.item)
+		w.Item = decodeItemAddress(&in, &alloc.item)
 		in.bytesField(2, &w.State)
 		readVarintField(&in, 3, &w.Conflict)
 		readVarintField(&in, 4, &w.Durability)
@@ -86,7 +86,7 @@ func decodeRequest(b []byte) (m *pb.PeerRequest) {
 			item pb.ItemAddress
 		}
 		in, read := r.cloneNested(), &alloc.read
-		read.Item = decodeItem(&in, &alloc.item)
+		read.Item = decodeItemAddress(&in, &alloc.item)
 		in.boolField(2, &read.DigestOnly)
 		readVarintField(&in, 3, &read.N)
 		in.boolField(4, &read.Rebuilding)
@@ -106,11 +106,11 @@ func decodeRequest(b []byte) (m *pb.PeerRequest) {
 }
 
 // decodeItemAddress decodes field 1 into m and returns m, or nil if the field is absent.
-func decodeItem(r *reader, m *pb.ItemAddress) *pb.ItemAddress {
+func decodeItemAddress(r *reader, m *pb.ItemAddress) *pb.ItemAddress {
 	if !r.consumeTag(1, lengthDelimited) {
 		return nil
 	}
-	in := reader{b: r.readBytes()}
+	in := reader{unread: r.readBytes()}
 	in.fixed64Field(1, &m.BucketId)
 	in.bytesField(2, &m.PartitionKey)
 	in.bytesField(3, &m.SortKey)
@@ -119,7 +119,7 @@ func decodeItem(r *reader, m *pb.ItemAddress) *pb.ItemAddress {
 }
 
 func decodeReply(b []byte) (m *pb.PeerReply) {
-	r := reader{b: b}
+	r := reader{unread: b}
 	var id uint64
 	readVarintField(&r, 1, &id)
 	switch {

@@ -5,7 +5,7 @@ import pb "github.com/starling-db/starling/proto/starling/v1"
 // decodeSessionRequest decodes a get, a put or a client-coordinated read (pb.OwnRequest) from a
 // KV.Session stream. It returns nil if the caller must fall back to proto.Unmarshal.
 func decodeSessionRequest(b []byte) (m *pb.SessionRequest) {
-	r := reader{b: b}
+	r := reader{unread: b}
 	var id, timeout uint64
 	readVarintField(&r, 1, &id)
 	readVarintField(&r, 2, &timeout)
@@ -78,7 +78,7 @@ func decodeKey(r *reader, m *pb.ItemKey) *pb.ItemKey {
 	if !r.consumeTag(2, lengthDelimited) {
 		return nil
 	}
-	in := reader{b: r.readBytes()}
+	in := reader{unread: r.readBytes()}
 	in.bytesField(1, &m.PartitionKey)
 	in.bytesField(2, &m.SortKey)
 	r.endNested(&in)
@@ -88,7 +88,7 @@ func decodeKey(r *reader, m *pb.ItemKey) *pb.ItemKey {
 // decodeSessionReply decodes the reply to a get, a put or a client-coordinated read (pb.OwnReply).
 // It returns nil if the caller must fall back to proto.Unmarshal.
 func decodeSessionReply(b []byte) (m *pb.SessionReply) {
-	r := reader{b: b}
+	r := reader{unread: b}
 	var id uint64
 	readVarintField(&r, 1, &id)
 	switch {
@@ -131,7 +131,7 @@ func decodeSessionReply(b []byte) (m *pb.SessionReply) {
 		in.bytesField(1, &own.Digest)
 		in.fixed64Field(2, &own.Hlc)
 		if in.consumeTag(3, lengthDelimited) {
-			item := reader{b: in.readBytes()}
+			item := reader{unread: in.readBytes()}
 			decodeGetResponse(&item, &alloc.item)
 			in.endNested(&item)
 			own.Item = &alloc.item
@@ -160,7 +160,7 @@ func decodeVersion(r *reader) *pb.Version {
 		m   pb.Version
 		dot pb.Dot
 	}
-	in := reader{b: r.readBytes()}
+	in := reader{unread: r.readBytes()}
 	alloc.m.Dot = decodeDot(&in, &alloc.dot)
 	in.bytesField(2, &alloc.m.Value)
 	in.boolField(3, &alloc.m.Tombstone)
@@ -175,7 +175,7 @@ func decodeDot(r *reader, m *pb.Dot) *pb.Dot {
 	if !r.consumeTag(1, lengthDelimited) {
 		return nil
 	}
-	in := reader{b: r.readBytes()}
+	in := reader{unread: r.readBytes()}
 	in.fixed64Field(1, &m.Actor)
 	in.fixed64Field(2, &m.Hlc)
 	r.endNested(&in)

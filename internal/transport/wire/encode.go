@@ -45,37 +45,37 @@ func EncodeParts(m proto.Message) ([][]byte, error) {
 func (w *writer) encode(m proto.Message) {
 	switch m := m.(type) {
 	case *pb.Frame:
-		w.frame(m)
+		w.encodeFrame(m)
 	case *pb.PeerRequest:
-		w.request(m)
+		w.encodePeerRequest(m)
 	case *pb.PeerReply:
-		w.reply(m)
+		w.encodePeerReply(m)
 	case *pb.SessionReplies:
-		w.sessionReplies(m)
+		w.encodeSessionReplies(m)
 	case *pb.SessionReply:
-		w.sessionReply(m)
+		w.encodeSessionReply(m)
 	case *pb.GetRequest:
-		w.get(m)
+		w.encodeGetRequest(m)
 	case *pb.PutRequest:
-		w.put(m)
+		w.encodePutRequest(m)
 	case *pb.OwnRequest:
-		w.ownRequest(m)
+		w.encodeDirectRead(m)
 	default:
 		w.marshalStandard(m)
 	}
 }
 
-func (w *writer) get(m *pb.GetRequest) {
+func (w *writer) encodeGetRequest(m *pb.GetRequest) {
 	if m == nil {
 		return
 	}
 	w.prependRaw(m.Unknown())
 	writeNested(w, 3, m.Options)
-	w.key(m.Key)
+	w.encodeItemKey(m.Key)
 	w.stringField(1, m.Bucket)
 }
 
-func (w *writer) put(m *pb.PutRequest) {
+func (w *writer) encodePutRequest(m *pb.PutRequest) {
 	if m == nil {
 		return
 	}
@@ -85,13 +85,13 @@ func (w *writer) put(m *pb.PutRequest) {
 	w.bytesField(5, m.RequestId)
 	w.bytesField(4, m.Context)
 	w.bytesField(3, m.Value)
-	w.key(m.Key)
+	w.encodeItemKey(m.Key)
 	w.stringField(1, m.Bucket)
 }
 
 // encodeDirectRead encodes the request that a client sends to one owner in a client-coordinated
 // read.
-func (w *writer) ownRequest(m *pb.OwnRequest) {
+func (w *writer) encodeDirectRead(m *pb.OwnRequest) {
 	if m == nil {
 		return
 	}
@@ -103,11 +103,11 @@ func (w *writer) ownRequest(m *pb.OwnRequest) {
 	w.bytesField(5, m.NodeId)
 	w.boolField(4, m.DigestOnly)
 	writeNested(w, 3, m.R)
-	w.key(m.Key)
+	w.encodeItemKey(m.Key)
 	w.stringField(1, m.Bucket)
 }
 
-func (w *writer) key(m *pb.ItemKey) {
+func (w *writer) encodeItemKey(m *pb.ItemKey) {
 	if m == nil {
 		return
 	}
@@ -118,7 +118,7 @@ func (w *writer) key(m *pb.ItemKey) {
 	w.prependHeader(2, end)
 }
 
-func (w *writer) frame(m *pb.Frame) {
+func (w *writer) encodeFrame(m *pb.Frame) {
 	if m == nil || m.Hello != nil {
 		w.marshalStandard(m)
 		return
@@ -127,18 +127,18 @@ func (w *writer) frame(m *pb.Frame) {
 	w.fixed64Field(5, m.Acknowledged)
 	for _, reply := range slices.Backward(m.Replies) {
 		end := w.pos
-		w.reply(reply)
+		w.encodePeerReply(reply)
 		w.prependHeader(4, end)
 	}
 	for _, request := range slices.Backward(m.Requests) {
 		end := w.pos
-		w.request(request)
+		w.encodePeerRequest(request)
 		w.prependHeader(3, end)
 	}
 	w.fixed64Field(2, m.Hlc)
 }
 
-func (w *writer) request(m *pb.PeerRequest) {
+func (w *writer) encodePeerRequest(m *pb.PeerRequest) {
 	write, read, vote := m.GetWrite(), m.GetRead(), m.GetVote()
 	if write == nil && read == nil && vote == nil {
 		w.marshalStandard(m)
@@ -148,7 +148,7 @@ func (w *writer) request(m *pb.PeerRequest) {
 	end := w.pos
 	switch {
 	case vote != nil:
-		w.vote(vote)
+		w.encodeVote(vote)
 	case write != nil:
 		w.prependRaw(write.Unknown())
 		w.bytesField(9, write.Predecessor)
@@ -159,7 +159,7 @@ func (w *writer) request(m *pb.PeerRequest) {
 		w.varintField(4, uint64(write.Durability))
 		w.varintField(3, uint64(write.Conflict))
 		w.bytesField(2, write.State)
-		w.item(write.Item)
+		w.encodeItemAddress(write.Item)
 		w.prependHeader(10, end)
 	default:
 		w.prependRaw(read.Unknown())
@@ -167,7 +167,7 @@ func (w *writer) request(m *pb.PeerRequest) {
 		w.boolField(4, read.Rebuilding)
 		w.varintField(3, uint64(read.N))
 		w.boolField(2, read.DigestOnly)
-		w.item(read.Item)
+		w.encodeItemAddress(read.Item)
 		w.prependHeader(11, end)
 	}
 	w.varintField(3, m.Epoch)
@@ -175,7 +175,7 @@ func (w *writer) request(m *pb.PeerRequest) {
 	w.varintField(1, m.Id)
 }
 
-func (w *writer) item(m *pb.ItemAddress) {
+func (w *writer) encodeItemAddress(m *pb.ItemAddress) {
 	if m == nil {
 		return
 	}
@@ -187,7 +187,7 @@ func (w *writer) item(m *pb.ItemAddress) {
 	w.prependHeader(1, end)
 }
 
-func (w *writer) reply(m *pb.PeerReply) {
+func (w *writer) encodePeerReply(m *pb.PeerReply) {
 	write, read, vote := m.GetWrite(), m.GetRead(), m.GetVote()
 	if m.GetError() != nil || write == nil && read == nil && vote == nil {
 		w.marshalStandard(m)
@@ -197,7 +197,7 @@ func (w *writer) reply(m *pb.PeerReply) {
 	end := w.pos
 	switch {
 	case vote != nil:
-		w.voteReply(vote)
+		w.encodeVoteReply(vote)
 	case write != nil:
 		w.prependRaw(write.Unknown())
 		w.prependHeader(10, end)
@@ -213,19 +213,19 @@ func (w *writer) reply(m *pb.PeerReply) {
 	w.varintField(1, m.Id)
 }
 
-func (w *writer) sessionReplies(m *pb.SessionReplies) {
+func (w *writer) encodeSessionReplies(m *pb.SessionReplies) {
 	if m == nil {
 		return
 	}
 	w.prependRaw(m.Unknown())
 	for _, reply := range slices.Backward(m.Replies) {
 		end := w.pos
-		w.sessionReply(reply)
+		w.encodeSessionReply(reply)
 		w.prependHeader(1, end)
 	}
 }
 
-func (w *writer) sessionReply(m *pb.SessionReply) {
+func (w *writer) encodeSessionReply(m *pb.SessionReply) {
 	get, put, own := m.GetGet(), m.GetPut(), m.GetOwn()
 	if m.GetError() != nil || get == nil && put == nil && own == nil || get.GetExplain() != nil ||
 		put.GetExplain() != nil || own.GetItem().GetExplain() != nil {
@@ -236,13 +236,13 @@ func (w *writer) sessionReply(m *pb.SessionReply) {
 	end := w.pos
 	switch {
 	case get != nil:
-		w.getResponse(get)
+		w.encodeGetResponse(get)
 		w.prependHeader(3, end)
 	case own != nil:
 		w.prependRaw(own.Unknown())
 		if own.Item != nil {
 			end := w.pos
-			w.getResponse(own.Item)
+			w.encodeGetResponse(own.Item)
 			w.prependHeader(3, end)
 		}
 		w.fixed64Field(2, own.Hlc)
@@ -257,23 +257,23 @@ func (w *writer) sessionReply(m *pb.SessionReply) {
 		w.varintField(4, uint64(put.Fallbacks))
 		w.varintField(3, uint64(put.Acknowledged))
 		w.bytesField(2, put.Context)
-		w.dot(put.Dot)
+		w.encodeDot(put.Dot)
 		w.prependHeader(4, end)
 	}
 	w.varintField(1, m.Id)
 }
 
-func (w *writer) getResponse(m *pb.GetResponse) {
+func (w *writer) encodeGetResponse(m *pb.GetResponse) {
 	w.prependRaw(m.Unknown())
 	w.varintField(4, uint64(m.Fallbacks))
 	w.varintField(3, uint64(m.Answered))
 	w.bytesField(2, m.Context)
 	for _, v := range slices.Backward(m.Versions) {
-		w.version(v)
+		w.encodeVersion(v)
 	}
 }
 
-func (w *writer) version(m *pb.Version) {
+func (w *writer) encodeVersion(m *pb.Version) {
 	end := w.pos
 	if m != nil {
 		w.prependRaw(m.Unknown())
@@ -282,12 +282,12 @@ func (w *writer) version(m *pb.Version) {
 		w.bytesField(4, m.RequestId)
 		w.boolField(3, m.Tombstone)
 		w.bytesField(2, m.Value)
-		w.dot(m.Dot)
+		w.encodeDot(m.Dot)
 	}
 	w.prependHeader(1, end)
 }
 
-func (w *writer) dot(m *pb.Dot) {
+func (w *writer) encodeDot(m *pb.Dot) {
 	if m == nil {
 		return
 	}

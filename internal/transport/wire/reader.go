@@ -21,42 +21,42 @@ const (
 // It stops at any unexpected field; leftover input means that the caller must fall back to
 // proto.Unmarshal.
 type reader struct {
-	b      []byte
+	unread []byte
 	failed bool
 }
 
 // fullyConsumed reports whether the entire message was consumed without error.
-func (r *reader) fullyConsumed() bool { return len(r.b) == 0 && !r.failed }
+func (r *reader) fullyConsumed() bool { return len(r.unread) == 0 && !r.failed }
 
 // failUnless marks the reader as failed unless ok. A failed reader has no more fields, and the
 // values already read must be discarded.
 func (r *reader) failUnless(ok bool) {
 	if !ok {
-		r.failed, r.b = true, nil
+		r.failed, r.unread = true, nil
 	}
 }
 
 // consumeTag consumes the next tag and returns true if it has the given field number and wire type.
 func (r *reader) consumeTag(num, kind byte) bool {
-	if len(r.b) == 0 || r.b[0] != num<<3|kind {
+	if len(r.unread) == 0 || r.unread[0] != num<<3|kind {
 		return false
 	}
-	r.b = r.b[1:]
+	r.unread = r.unread[1:]
 	return true
 }
 
 func (r *reader) varint() uint64 {
-	if len(r.b) > 0 && r.b[0] < 0x80 {
-		v := r.b[0]
-		r.b = r.b[1:]
+	if len(r.unread) > 0 && r.unread[0] < 0x80 {
+		v := r.unread[0]
+		r.unread = r.unread[1:]
 		return uint64(v)
 	}
-	v, n := protowire.ConsumeVarint(r.b)
+	v, n := protowire.ConsumeVarint(r.unread)
 	if n < 0 {
 		r.failUnless(false)
 		return 0
 	}
-	r.b = r.b[n:]
+	r.unread = r.unread[n:]
 	return v
 }
 
@@ -64,12 +64,12 @@ func (r *reader) varint() uint64 {
 // clipped so that appending cannot overwrite the next field.
 func (r *reader) readBytes() []byte {
 	n := r.varint()
-	if n > uint64(len(r.b)) {
+	if n > uint64(len(r.unread)) {
 		r.failUnless(false)
 		return nil
 	}
-	v := r.b[:n:n]
-	r.b = r.b[n:]
+	v := r.unread[:n:n]
+	r.unread = r.unread[n:]
 	return v
 }
 
@@ -89,11 +89,11 @@ func (r *reader) fixed64Field(num byte, v *uint64) {
 	if !r.consumeTag(num, fixed64) {
 		return
 	}
-	if len(r.b) < 8 {
+	if len(r.unread) < 8 {
 		r.failUnless(false)
 		return
 	}
-	*v, r.b = binary.LittleEndian.Uint64(r.b), r.b[8:]
+	*v, r.unread = binary.LittleEndian.Uint64(r.unread), r.unread[8:]
 }
 
 func (r *reader) bytesField(num byte, v *[]byte) {
@@ -119,7 +119,7 @@ func (r *reader) cloneNested() reader {
 	if len(b) <= MaxCopiedBytes {
 		b = bytes.Clone(b)
 	}
-	return reader{b: b}
+	return reader{unread: b}
 }
 
 // endNested marks r as failed unless nested was fully consumed.

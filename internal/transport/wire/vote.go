@@ -13,7 +13,7 @@ var voteTag = []byte{100<<3&0x7f | lengthDelimited | 0x80, 100 >> 4}
 
 // consumeVoteTag is like consumeTag for the two-byte voteTag.
 func (r *reader) consumeVoteTag() (found bool) {
-	r.b, found = bytes.CutPrefix(r.b, voteTag)
+	r.unread, found = bytes.CutPrefix(r.unread, voteTag)
 	return found
 }
 
@@ -27,7 +27,7 @@ func decodeVote(r *reader) *pb.PeerRequest {
 		ballot pb.Ballot
 	}
 	in, v := r.cloneNested(), &alloc.vote
-	v.Item = decodeItem(&in, &alloc.item)
+	v.Item = decodeItemAddress(&in, &alloc.item)
 	readVarintField(&in, 2, &v.N)
 	readVarintField(&in, 3, &v.Kind)
 	v.Ballot = decodeBallot(&in, 4, &alloc.ballot)
@@ -44,7 +44,7 @@ func decodeVoteReply(r *reader) *pb.PeerReply {
 		vote     pb.VoteItemReply
 		promised pb.Ballot
 	}
-	in, v := reader{b: r.readBytes()}, &alloc.vote
+	in, v := reader{unread: r.readBytes()}, &alloc.vote
 	in.boolField(1, &v.Done)
 	v.Promised = decodeBallot(&in, 2, &alloc.promised)
 	in.boolField(3, &v.Late)
@@ -59,37 +59,37 @@ func decodeBallot(r *reader, num byte, m *pb.Ballot) *pb.Ballot {
 	if !r.consumeTag(num, lengthDelimited) {
 		return nil
 	}
-	in := reader{b: r.readBytes()}
+	in := reader{unread: r.readBytes()}
 	in.fixed64Field(1, &m.Number)
 	in.fixed64Field(2, &m.Actor)
 	r.endNested(&in)
 	return m
 }
 
-func (w *writer) vote(m *pb.VoteItem) {
+func (w *writer) encodeVote(m *pb.VoteItem) {
 	end := w.pos
 	w.prependRaw(m.Unknown())
 	w.bytesField(5, m.State)
-	w.ballot(4, m.Ballot)
+	w.encodeBallot(4, m.Ballot)
 	w.varintField(3, uint64(m.Kind))
 	w.varintField(2, uint64(m.N))
-	w.item(m.Item)
+	w.encodeItemAddress(m.Item)
 	w.varint(uint64(end - w.pos))
 	w.prependRaw(voteTag)
 }
 
-func (w *writer) voteReply(m *pb.VoteItemReply) {
+func (w *writer) encodeVoteReply(m *pb.VoteItemReply) {
 	end := w.pos
 	w.prependRaw(m.Unknown())
 	w.bytesField(4, m.State)
 	w.boolField(3, m.Late)
-	w.ballot(2, m.Promised)
+	w.encodeBallot(2, m.Promised)
 	w.boolField(1, m.Done)
 	w.varint(uint64(end - w.pos))
 	w.prependRaw(voteTag)
 }
 
-func (w *writer) ballot(num byte, m *pb.Ballot) {
+func (w *writer) encodeBallot(num byte, m *pb.Ballot) {
 	if m == nil {
 		return
 	}

@@ -13,7 +13,7 @@ var writeBatchTag = []byte{110<<3&0x7f | lengthDelimited | 0x80, 110 >> 4}
 
 // consumeWriteBatchTag is like consumeTag for the two-byte writeBatchTag.
 func (r *reader) consumeWriteBatchTag() (found bool) {
-	r.b, found = bytes.CutPrefix(r.b, writeBatchTag)
+	r.unread, found = bytes.CutPrefix(r.unread, writeBatchTag)
 	return found
 }
 

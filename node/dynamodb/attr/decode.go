@@ -53,8 +53,8 @@ func (s *Substitutions) UnmarshalJSON(data []byte) error {
 // rules as Item.Size.
 type decoder struct {
 	scanner
-	budget      int   // the unused part of the size budget
-	errExceeded error // reported when the budget is exceeded
+	remainingBytes int   // the unused part of the size budget
+	errExceeded    error // reported when the budget is exceeded
 }
 
 func newDecoder(data []byte, budget int, errExceeded error) *decoder {
@@ -63,7 +63,7 @@ func newDecoder(data []byte, budget int, errExceeded error) *decoder {
 
 // charge deducts size bytes from the size budget, and records an error if the budget is exceeded.
 func (d *decoder) charge(size int) {
-	if d.budget -= size; d.budget < 0 {
+	if d.remainingBytes -= size; d.remainingBytes < 0 {
 		d.check(d.errExceeded)
 	}
 }
@@ -80,8 +80,8 @@ func (d *decoder) document() (Item, error) {
 // item reads an object whose values are at the given nesting level.
 func (d *decoder) item(level int) Item {
 	item := Item{}
-	for more := d.first("{", "}"); more; more = d.next("}") {
-		name := string(d.quoted())
+	for more := d.beginElements("{", "}"); more; more = d.nextElement("}") {
+		name := string(d.readString())
 		d.expect(":")
 		d.check(ValidateName(name))
 		d.charge(len(name))
@@ -102,9 +102,9 @@ func (d *decoder) value(level int) (v Value) {
 		d.charge(elementBytes)
 	}
 	if d.accept("null") {
-		d.check(errTypeCount)
+		d.check(errNotExactlyOneType)
 	}
-	for more := d.first("{", "}"); more; more = d.next("}") {
+	for more := d.beginElements("{", "}"); more; more = d.nextElement("}") {
 		t := d.dataType()
 		d.expect(":")
 		if d.accept("null") {
@@ -112,17 +112,17 @@ func (d *decoder) value(level int) (v Value) {
 		}
 		repeated := !v.Missing()
 		if v = d.contents(t, level); repeated {
-			d.check(errTypeCount)
+			d.check(errNotExactlyOneType)
 		}
 	}
 	if v.Missing() {
-		d.check(errTypeCount)
+		d.check(errNotExactlyOneType)
 	}
 	return v
 }
 
 func (d *decoder) dataType() Type {
-	name := d.quoted()
+	name := d.readString()
 	for _, t := range allTypes {
 		if string(t) == string(name) {
 			return t
@@ -151,7 +151,7 @@ func (d *decoder) contents(t Type, level int) Value {
 		v.Map = d.item(level + 1)
 	case List:
 		d.charge(ContainerBytes)
-		for more := d.first("[", "]"); more; more = d.next("]") {
+		for more := d.beginElements("[", "]"); more; more = d.nextElement("]") {
 			v.List = append(doubleIfFull(v.List), d.value(level+1))
 		}
 	default:
@@ -172,7 +172,7 @@ func doubleIfFull[E any](s []E) []E {
 func (d *decoder) set(t Type) Value {
 	var elements []string
 	hasEmpty := false
-	for more := d.first("[", "]"); more; more = d.next("]") {
+	for more := d.beginElements("[", "]"); more; more = d.nextElement("]") {
 		text := d.text(t.Element())
 		// Reject a second empty string now instead of waiting for newSet. Empty strings have size
 		// zero, so the size limit would not stop them from filling memory.
@@ -192,7 +192,7 @@ func (d *decoder) set(t Type) Value {
 
 // text reads the contents of a string, number or binary value, in the form that Value.Text holds.
 func (d *decoder) text(t Type) (text string) {
-	switch raw := d.quoted(); t {
+	switch raw := d.readString(); t {
 	case Number:
 		number, err := ParseNumber(string(raw))
 		d.check(err)

@@ -134,8 +134,8 @@ func checkRoundTrip(t *testing.T, item Item) {
 	data := item.Encode()
 	d := newDecoder(data, item.Size(), ErrTooLarge)
 	got, err := d.document()
-	if err != nil || d.budget != 0 || !reflect.DeepEqual(got, item) || !json.Valid(data) {
-		t.Fatalf("%s: got %s with %d bytes left, %v", data, got.Encode(), d.budget, err)
+	if err != nil || d.remainingBytes != 0 || !reflect.DeepEqual(got, item) || !json.Valid(data) {
+		t.Fatalf("%s: got %s with %d bytes left, %v", data, got.Encode(), d.remainingBytes, err)
 	}
 	if err := item.Validate(); err != nil {
 		t.Fatalf("%s: %v", data, err)

@@ -28,8 +28,8 @@ var (
 	// ErrSubstitutionsTooLarge reports placeholders that exceed MaxSubstitutionBytes.
 	ErrSubstitutionsTooLarge = errors.New("expression attribute names and values exceed the limit of 2 MB")
 
-	errTooDeep   = fmt.Errorf("attribute nesting exceeds the limit of %d levels", MaxDepth)
-	errTypeCount = errors.New("an attribute value must have exactly one data type")
+	errTooDeep           = fmt.Errorf("attribute nesting exceeds the limit of %d levels", MaxDepth)
+	errNotExactlyOneType = errors.New("an attribute value must have exactly one data type")
 )
 
 // Size returns the bytes that the item's names and values count toward limits and consumed
@@ -116,7 +116,7 @@ func (v Value) validate(level int) error {
 		return errTooDeep
 	}
 	if v.Missing() {
-		return errTypeCount
+		return errNotExactlyOneType
 	}
 	for _, element := range v.List {
 		if err := element.validate(level + 1); err != nil {

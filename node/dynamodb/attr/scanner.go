@@ -84,14 +84,14 @@ func (s *scanner) expect(token string) {
 }
 
 // beginElements consumes the start of an array or object and reports whether an element follows.
-func (s *scanner) first(opening, closing string) bool {
+func (s *scanner) beginElements(opening, closing string) bool {
 	s.expect(opening)
 	return s.err == nil && !s.accept(closing)
 }
 
 // nextElement consumes the comma or closing bracket after an element and reports whether another
 // element follows.
-func (s *scanner) next(closing string) bool {
+func (s *scanner) nextElement(closing string) bool {
 	if s.accept(",") {
 		return true
 	}
@@ -118,7 +118,7 @@ func (s *scanner) boolean() bool {
 }
 
 // readString reads and unescapes a string. The result is valid until the next call.
-func (s *scanner) quoted() []byte {
+func (s *scanner) readString() []byte {
 	if !s.accept(`"`) {
 		s.malformed("expected a string")
 	}

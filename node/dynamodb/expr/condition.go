@@ -17,8 +17,8 @@ func (p *Parser) Condition(param string, text *string) *Condition {
 	if text == nil {
 		return nil
 	}
-	r := p.read(param, *text)
-	root := r.disjunction()
+	r := p.newReader(param, *text)
+	root := r.parseDisjunction()
 	r.expectEnd()
 	if !root.isCondition() {
 		r.check(errNotCondition)

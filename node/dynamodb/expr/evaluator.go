@@ -12,11 +12,11 @@ import (
 // [pathTree]). It copies each list and map on the updated paths once, and shares all other values
 // with the old item.
 type evaluator struct {
-	old attr.Item
+	oldItem attr.Item
 	// remainingBytes is the item size limit minus the size of the values written so far. An update
 	// never writes to overlapping paths, so all those values end up in the item. If remainingBytes
 	// becomes negative, the item is certain to be too large, and the update fails early.
-	budget int
+	remainingBytes int
 }
 
 // update applies the actions in subtree t to current, the existing value at t's path. It returns
@@ -25,8 +25,8 @@ func (e *evaluator) update(t *pathTree, current attr.Value) (v attr.Value, err e
 	v.Type = t.container
 	switch {
 	case t.isLeaf():
-		v, err = e.perform(t.action, current)
-		if e.budget -= v.Size(); e.budget < 0 {
+		v, err = e.applyAction(t.action, current)
+		if e.remainingBytes -= v.Size(); e.remainingBytes < 0 {
 			err = attr.ErrTooLarge
 		}
 	case current.Type != t.container:
@@ -76,7 +76,7 @@ func (e *evaluator) updateList(t *pathTree, current attr.Value) ([]attr.Value, e
 }
 
 // applyAction returns the result of a SET, REMOVE, ADD or DELETE action on the value current.
-func (e *evaluator) perform(action *node, current attr.Value) (attr.Value, error) {
+func (e *evaluator) applyAction(action *node, current attr.Value) (attr.Value, error) {
 	switch action.op {
 	case opSet:
 		return e.evaluate(action.args[0], opSet)
@@ -103,27 +103,27 @@ func (e *evaluator) perform(action *node, current attr.Value) (attr.Value, error
 // evaluate computes the value of n, an operand of the operator parent. It fails if n refers to a
 // missing attribute, or if parent does not accept the value's type.
 func (e *evaluator) evaluate(n *node, parent Operator) (v attr.Value, err error) {
-	switch n = e.resolveDefaults(n); n.op {
+	switch n = e.resolveIfNotExists(n); n.op {
 	case opPlus, opMinus:
 		v, err = e.arithmetic(n)
 	case opListAppend:
 		v, err = e.concatenate(e.flattenAppends(nil, n))
 	default:
-		if v = n.operand(e.old); v.Missing() {
+		if v = n.operand(e.oldItem); v.Missing() {
 			err = fmt.Errorf("the update refers to %s, which does not exist in the item", n.path)
 		}
 	}
 	if err != nil {
 		return attr.Value{}, err
 	}
-	return v, signatures[parent].types.check(parent, v.Type)
+	return v, signatures[parent].operandTypes.check(parent, v.Type)
 }
 
 // resolveIfNotExists reduces if_not_exists(path, fallback) to path if that attribute exists in the
 // old item, and to fallback otherwise. It returns other nodes unchanged.
-func (e *evaluator) resolveDefaults(n *node) *node {
+func (e *evaluator) resolveIfNotExists(n *node) *node {
 	for n.op == opIfNotExists {
-		if !n.args[0].operand(e.old).Missing() {
+		if !n.args[0].operand(e.oldItem).Missing() {
 			return n.args[0]
 		}
 		n = n.args[1]
@@ -149,7 +149,7 @@ func (e *evaluator) arithmetic(n *node) (attr.Value, error) {
 // flattenAppends collects the operands of nested list_append calls, so that the evaluator builds
 // no intermediate lists.
 func (e *evaluator) flattenAppends(operands []*node, n *node) []*node {
-	if n = e.resolveDefaults(n); n.op != opListAppend {
+	if n = e.resolveIfNotExists(n); n.op != opListAppend {
 		return append(operands, n)
 	}
 	return e.flattenAppends(e.flattenAppends(operands, n.args[0]), n.args[1])
@@ -164,7 +164,7 @@ func (e *evaluator) concatenate(operands []*node) (attr.Value, error) {
 		if err != nil {
 			return attr.Value{}, err
 		}
-		if size += v.Size() - attr.ContainerBytes; size > e.budget {
+		if size += v.Size() - attr.ContainerBytes; size > e.remainingBytes {
 			return attr.Value{}, attr.ErrTooLarge
 		}
 		lists[i] = v.List

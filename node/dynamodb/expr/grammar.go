@@ -29,7 +29,7 @@ const maxNesting = 2*maxOperators + 1
 // operation builds and validates the syntax tree node that applies op to args. It records an error
 // if the expression exceeds maxOperators.
 func (r *reader) operation(op Operator, args ...*node) *node {
-	if r.operators++; r.operators > maxOperators {
+	if r.numOperators++; r.numOperators > maxOperators {
 		r.failf("the expression has more than %d operators and functions", maxOperators)
 	}
 	n := newOperation(op, args...)
@@ -39,95 +39,95 @@ func (r *reader) operation(op Operator, args ...*node) *node {
 	return n
 }
 
-func (r *reader) disjunction() *node {
-	n := r.conjunction()
+func (r *reader) parseDisjunction() *node {
+	n := r.parseConjunction()
 	for r.accept("OR") {
-		n = r.operation(opOr, n, r.conjunction())
+		n = r.operation(opOr, n, r.parseConjunction())
 	}
 	return n
 }
 
-func (r *reader) conjunction() *node {
-	n := r.negation()
+func (r *reader) parseConjunction() *node {
+	n := r.parseNegation()
 	for r.accept("AND") {
-		n = r.operation(opAnd, n, r.negation())
+		n = r.operation(opAnd, n, r.parseNegation())
 	}
 	return n
 }
 
-func (r *reader) negation() *node {
+func (r *reader) parseNegation() *node {
 	count := 0
 	for r.accept("NOT") {
 		count++
 	}
-	n := r.comparison()
+	n := r.parseComparisonExpr()
 	for range count {
 		n = r.operation(opNot, n)
 	}
 	return n
 }
 
-func (r *reader) comparison() *node {
-	left := r.primary()
+func (r *reader) parseComparisonExpr() *node {
+	left := r.parsePrimary()
 	switch {
 	case r.accept("BETWEEN"):
-		lower := r.primary()
+		lower := r.parsePrimary()
 		r.expect("AND")
-		return r.operation(Between, left, lower, r.primary())
+		return r.operation(Between, left, lower, r.parsePrimary())
 	case r.accept("IN"):
-		candidates := r.arguments()
+		candidates := r.parseArguments()
 		if len(candidates) > maxInOperands {
 			r.failf("IN has %d operands, the limit is %d", len(candidates), maxInOperands)
 		}
 		return r.operation(opIn, append([]*node{left}, candidates...)...)
 	}
-	return r.infix(left, Equal, opNotEqual, Less, LessOrEqual, Greater, GreaterOrEqual)
+	return r.parseInfix(left, Equal, opNotEqual, Less, LessOrEqual, Greater, GreaterOrEqual)
 }
 
-func (r *reader) sum() *node { return r.infix(r.primary(), opPlus, opMinus) }
+func (r *reader) parseSum() *node { return r.parseInfix(r.parsePrimary(), opPlus, opMinus) }
 
 // parseInfix parses one of the operators and its right operand. It returns left if none follows.
-func (r *reader) infix(left *node, operators ...Operator) *node {
+func (r *reader) parseInfix(left *node, operators ...Operator) *node {
 	for _, op := range operators {
 		if r.accept(string(op)) {
-			return r.operation(op, left, r.primary())
+			return r.operation(op, left, r.parsePrimary())
 		}
 	}
 	return left
 }
 
-func (r *reader) primary() *node {
+func (r *reader) parsePrimary() *node {
 	switch {
 	case r.err != nil:
 		return &node{}
 	case r.token == "(":
-		return r.group()
+		return r.parseParenthesized()
 	case strings.HasPrefix(r.token, ":"):
-		return r.constant()
+		return r.parseValuePlaceholder()
 	case r.atCall():
-		return r.call()
+		return r.parseFunctionCall()
 	}
-	return newReference(r.path())
+	return newReference(r.parsePath())
 }
 
 func (r *reader) openParenthesis() {
 	r.expect("(")
-	if r.nesting++; r.nesting > maxNesting {
+	if r.parenDepth++; r.parenDepth > maxNesting {
 		r.failf("parentheses are nested too deeply")
 	}
 }
 
 func (r *reader) closeParenthesis() {
 	r.expect(")")
-	r.nesting--
+	r.parenDepth--
 }
 
-func (r *reader) group() (n *node) {
+func (r *reader) parseParenthesized() (n *node) {
 	r.openParenthesis()
 	if r.inUpdate {
-		n = r.sum()
+		n = r.parseSum()
 	} else {
-		n = r.disjunction()
+		n = r.parseDisjunction()
 	}
 	r.closeParenthesis()
 	if n.parenthesized {
@@ -137,27 +137,27 @@ func (r *reader) group() (n *node) {
 	return n
 }
 
-func (r *reader) call() *node {
+func (r *reader) parseFunctionCall() *node {
 	function := Operator(r.next())
-	if forUpdates, ok := functions[function]; !ok {
+	if forUpdates, ok := isUpdateFunction[function]; !ok {
 		r.failf("unknown function %.60q", function)
 	} else if forUpdates != r.inUpdate {
 		r.failf("function %s is not allowed in this kind of expression", function)
 	}
-	return r.operation(function, r.arguments()...)
+	return r.operation(function, r.parseArguments()...)
 }
 
-func (r *reader) arguments() []*node {
+func (r *reader) parseArguments() []*node {
 	r.openParenthesis()
-	args := []*node{r.primary()}
+	args := []*node{r.parsePrimary()}
 	for r.accept(",") {
-		args = append(args, r.primary())
+		args = append(args, r.parsePrimary())
 	}
 	r.closeParenthesis()
 	return args
 }
 
-func (r *reader) constant() *node {
+func (r *reader) parseValuePlaceholder() *node {
 	if !strings.HasPrefix(r.token, ":") {
 		r.syntaxError("a value placeholder")
 	}
@@ -170,21 +170,21 @@ func substitute[V any](r *reader, param string, substitutions map[string]V) V {
 	placeholder := r.next()
 	definition, ok := substitutions[placeholder]
 	if ok {
-		r.used[placeholder] = true
+		r.usedPlaceholders[placeholder] = true
 	} else {
 		r.failf("%.60q is not defined in %s", placeholder, param)
 	}
 	return definition
 }
 
-func (r *reader) path() path {
-	steps := path{{name: r.name()}}
+func (r *reader) parsePath() path {
+	steps := path{{name: r.parseAttributeName()}}
 	for len(steps) <= attr.MaxDepth {
 		switch {
 		case r.accept("."):
-			steps = append(steps, step{name: r.name()})
+			steps = append(steps, pathStep{name: r.parseAttributeName()})
 		case r.accept("["):
-			steps = append(steps, step{index: r.index()})
+			steps = append(steps, pathStep{index: r.parseListIndex()})
 			r.expect("]")
 		default:
 			return steps
@@ -194,7 +194,7 @@ func (r *reader) path() path {
 	return steps
 }
 
-func (r *reader) name() string {
+func (r *reader) parseAttributeName() string {
 	switch {
 	case strings.HasPrefix(r.token, "#"):
 		return substitute(r, namesParam, r.names)
@@ -207,7 +207,7 @@ func (r *reader) name() string {
 	return r.next()
 }
 
-func (r *reader) index() int {
+func (r *reader) parseListIndex() int {
 	index, err := strconv.ParseInt(r.token, 10, 32)
 	if err != nil || len(r.token) > 1 && r.token[0] == '0' {
 		r.syntaxError("a list index from 0 to " + strconv.Itoa(math.MaxInt32))

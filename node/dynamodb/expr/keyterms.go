@@ -18,7 +18,7 @@ type KeyTerm struct {
 
 // mirroredComparators maps each comparator to its equivalent for swapped operands. For example, a <
 // b is equivalent to b > a.
-var mirrored = map[Operator]Operator{
+var mirroredComparators = map[Operator]Operator{
 	Equal: Equal, Less: Greater, LessOrEqual: GreaterOrEqual, Greater: Less, GreaterOrEqual: LessOrEqual,
 }
 
@@ -61,7 +61,7 @@ func (n *node) appendConjuncts(conjuncts []*node) []*node {
 
 func (n *node) keyTerm() (KeyTerm, error) {
 	op, args := n.op, n.args
-	mirror, isComparator := mirrored[op]
+	mirror, isComparator := mirroredComparators[op]
 	if !isComparator && op != Between && op != BeginsWith {
 		return KeyTerm{}, errKeyOperator
 	}

@@ -13,15 +13,15 @@ var errEmpty = errors.New("the parameter must not be empty")
 // no more tokens, which ends all loops and recursion of the grammar.
 type reader struct {
 	*Parser
-	token     string // the next token; empty at the end
-	rest      string // the text after token
-	inUpdate  bool   // whether the text is an update expression
-	operators int    // number of operators and function calls parsed so far
-	nesting   int    // number of parentheses that are currently open
+	token        string // the next token; empty at the end
+	rest         string // the text after token
+	inUpdate     bool   // whether the text is an update expression
+	numOperators int    // number of operators and function calls parsed so far
+	parenDepth   int    // number of parentheses that are currently open
 }
 
 // newReader returns a reader for text, the expression in the request parameter named param.
-func (p *Parser) read(param, text string) *reader {
+func (p *Parser) newReader(param, text string) *reader {
 	p.param = param
 	p.expressionParams = append(p.expressionParams, param)
 	if len(text) > maxExpressionBytes {

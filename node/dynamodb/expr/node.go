@@ -47,7 +47,7 @@ const (
 
 // isUpdateFunction has an entry for every built-in function. The entry is true if the function is
 // allowed only in update expressions, and false if it is allowed only in conditions.
-var functions = map[Operator]bool{
+var isUpdateFunction = map[Operator]bool{
 	opExists: false, opNotExists: false, opHasType: false, BeginsWith: false, opContains: false,
 	opSize: false, opIfNotExists: true, opListAppend: true,
 }
@@ -88,43 +88,43 @@ func (allowed typeSet) check(op Operator, t attr.Type) error {
 
 // signature describes the operands and the result of an operator.
 type signature struct {
-	arity     int       // the number of operands; 0 if the grammar enforces it
-	types     typeSet   // the allowed operand types
-	pathFirst bool      // the first operand must be an attribute path, such as a.b[2]
-	logical   bool      // the operands are conditions, not values
-	condition bool      // the result is a condition, not a value
-	result    attr.Type // the type of the resulting value, if it is fixed
+	arity            int       // the number of operands; 0 if the grammar enforces it
+	operandTypes     typeSet   // the allowed operand types
+	pathFirst        bool      // the first operand must be an attribute path, such as a.b[2]
+	takesConditions  bool      // the operands are conditions, not values
+	returnsCondition bool      // the result is a condition, not a value
+	result           attr.Type // the type of the resulting value, if it is fixed
 }
 
 var signatures = map[Operator]signature{
-	opAnd:          {condition: true, logical: true},
-	opOr:           {condition: true, logical: true},
-	opNot:          {condition: true, logical: true},
-	Equal:          {condition: true},
-	opNotEqual:     {condition: true},
-	opIn:           {condition: true},
-	Less:           {condition: true, types: orderedTypes},
-	LessOrEqual:    {condition: true, types: orderedTypes},
-	Greater:        {condition: true, types: orderedTypes},
-	GreaterOrEqual: {condition: true, types: orderedTypes},
-	Between:        {condition: true, types: orderedTypes},
-	opExists:       {condition: true, arity: 1, pathFirst: true},
-	opNotExists:    {condition: true, arity: 1, pathFirst: true},
-	opHasType:      {condition: true, arity: 2},
-	BeginsWith:     {condition: true, arity: 2, types: textTypes},
-	opContains:     {condition: true, arity: 2},
-	opSize:         {result: attr.Number, arity: 1, types: sizedTypes},
-	opPlus:         {result: attr.Number, types: numberType},
-	opMinus:        {result: attr.Number, types: numberType},
-	opListAppend:   {result: attr.List, arity: 2, types: typeSet{attr.List}},
+	opAnd:          {returnsCondition: true, takesConditions: true},
+	opOr:           {returnsCondition: true, takesConditions: true},
+	opNot:          {returnsCondition: true, takesConditions: true},
+	Equal:          {returnsCondition: true},
+	opNotEqual:     {returnsCondition: true},
+	opIn:           {returnsCondition: true},
+	Less:           {returnsCondition: true, operandTypes: orderedTypes},
+	LessOrEqual:    {returnsCondition: true, operandTypes: orderedTypes},
+	Greater:        {returnsCondition: true, operandTypes: orderedTypes},
+	GreaterOrEqual: {returnsCondition: true, operandTypes: orderedTypes},
+	Between:        {returnsCondition: true, operandTypes: orderedTypes},
+	opExists:       {returnsCondition: true, arity: 1, pathFirst: true},
+	opNotExists:    {returnsCondition: true, arity: 1, pathFirst: true},
+	opHasType:      {returnsCondition: true, arity: 2},
+	BeginsWith:     {returnsCondition: true, arity: 2, operandTypes: textTypes},
+	opContains:     {returnsCondition: true, arity: 2},
+	opSize:         {result: attr.Number, arity: 1, operandTypes: sizedTypes},
+	opPlus:         {result: attr.Number, operandTypes: numberType},
+	opMinus:        {result: attr.Number, operandTypes: numberType},
+	opListAppend:   {result: attr.List, arity: 2, operandTypes: typeSet{attr.List}},
 	opIfNotExists:  {arity: 2, pathFirst: true},
-	opAdd:          {types: addableTypes},
-	opDelete:       {types: setTypes},
+	opAdd:          {operandTypes: addableTypes},
+	opDelete:       {operandTypes: setTypes},
 }
 
 var errNotCondition = errors.New("syntax error: expected a condition, got only an operand")
 
-func (n *node) isCondition() bool { return signatures[n.op].condition }
+func (n *node) isCondition() bool { return signatures[n.op].returnsCondition }
 
 // staticType returns the type of an operand, or "" if it depends on the item.
 func (n *node) staticType() attr.Type {
@@ -146,14 +146,14 @@ func (n *node) validate() error {
 	}
 	for i, arg := range n.args {
 		switch {
-		case sig.logical && !arg.isCondition():
+		case sig.takesConditions && !arg.isCondition():
 			return errNotCondition
-		case !sig.logical && arg.isCondition(), arg.op == opPlus, arg.op == opMinus:
+		case !sig.takesConditions && arg.isCondition(), arg.op == opPlus, arg.op == opMinus:
 			return fmt.Errorf("the result of %s cannot be an operand of %s", arg.op, n.op)
-		case sig.condition && i > 0 && first != nil && slices.Equal(first, arg.path):
+		case sig.returnsCondition && i > 0 && first != nil && slices.Equal(first, arg.path):
 			return fmt.Errorf("the first operand of %s must be distinct from the others: %s", n.op, first)
 		}
-		if err := sig.types.check(n.op, arg.staticType()); err != nil {
+		if err := sig.operandTypes.check(n.op, arg.staticType()); err != nil {
 			return err
 		}
 	}

@@ -37,7 +37,7 @@ const (
 type Parser struct {
 	names            map[string]string     // attribute names by placeholder, such as "#n"
 	values           map[string]attr.Value // values by placeholder, such as ":v"
-	used             map[string]bool       // placeholders that an expression has referenced
+	usedPlaceholders map[string]bool       // placeholders that an expression has referenced
 	expressionParams []string              // names of the expression parameters parsed so far
 	legacyParams     []string              // names of the legacy parameters (such as Expected) parsed so far
 	legacyNameBytes  int                   // bytes of attribute names in the current legacy parameter
@@ -50,7 +50,7 @@ type Parser struct {
 func NewParser(names map[string]string, values map[string]attr.Value) *Parser {
 	p := &Parser{names: names, values: values}
 	if names != nil || values != nil {
-		p.used = map[string]bool{}
+		p.usedPlaceholders = map[string]bool{}
 		p.validateSubstitutions()
 	}
 	return p
@@ -63,7 +63,7 @@ func (p *Parser) Finish() error {
 		return p.err
 	}
 	return cmp.Or(p.checkMixed(),
-		checkUsed(namesParam, p.names, p.used), checkUsed(valuesParam, p.values, p.used))
+		checkUsed(namesParam, p.names, p.usedPlaceholders), checkUsed(valuesParam, p.values, p.usedPlaceholders))
 }
 
 // failf records an error in the current parameter, unless there already is one.

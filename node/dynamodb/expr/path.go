@@ -11,13 +11,13 @@ import (
 
 // pathStep is one component of an attribute path such as a.b[2]. It selects a map entry by name or,
 // if name is empty, a list element by index.
-type step struct {
+type pathStep struct {
 	name  string
 	index int
 }
 
 // container returns the type of value from which s can select: List for an index, Map for a name.
-func (s step) container() attr.Type {
+func (s pathStep) container() attr.Type {
 	if s.name == "" {
 		return attr.List
 	}
@@ -25,7 +25,7 @@ func (s step) container() attr.Type {
 }
 
 // lookup returns the selected child of parent, or the zero Value if there is none.
-func (s step) lookup(parent attr.Value) attr.Value {
+func (s pathStep) lookup(parent attr.Value) attr.Value {
 	if s.name != "" {
 		return parent.Map[s.name]
 	}
@@ -36,7 +36,7 @@ func (s step) lookup(parent attr.Value) attr.Value {
 }
 
 // path is a document path such as a.b[2]. Its first step is the name of a top-level attribute.
-type path []step
+type path []pathStep
 
 // lookup returns the value at the path, or the zero Value if there is none.
 func (p path) lookup(item attr.Item) attr.Value {
@@ -62,7 +62,7 @@ func (p path) String() string {
 
 // pathTree is a trie of the paths of a projection or an update. Paths end only at leaves.
 type pathTree struct {
-	step      step        // the map key or list index that leads from the parent to this node
+	step      pathStep    // the map key or list index that leads from the parent to this node
 	path      path        // the first path inserted through this node, for error messages
 	container attr.Type   // Map if the children are map keys, List if they are indexes; "" in a leaf
 	children  []*pathTree // sorted by step
@@ -72,8 +72,8 @@ type pathTree struct {
 func (t *pathTree) isLeaf() bool { return t.container == "" }
 
 // find returns the index in t.children of the child for s, or the index at which to insert it.
-func (t *pathTree) find(s step) (position int, found bool) {
-	return slices.BinarySearchFunc(t.children, s, func(child *pathTree, s step) int {
+func (t *pathTree) find(s pathStep) (position int, found bool) {
+	return slices.BinarySearchFunc(t.children, s, func(child *pathTree, s pathStep) int {
 		return cmp.Or(strings.Compare(child.step.name, s.name), cmp.Compare(child.step.index, s.index))
 	})
 }

@@ -10,10 +10,10 @@ func (p *Parser) Projection(text *string) *Projection {
 	if text == nil {
 		return nil
 	}
-	r := p.read("ProjectionExpression", *text)
+	r := p.newReader("ProjectionExpression", *text)
 	projection := &Projection{}
 	for more := true; more; more = r.accept(",") {
-		r.check(projection.paths.insert(r.path(), nil))
+		r.check(projection.paths.insert(r.parsePath(), nil))
 	}
 	r.expectEnd()
 	return unlessFailed(p, projection)
@@ -61,7 +61,7 @@ func (t *pathTree) project(v attr.Value) attr.Value {
 // scan would otherwise visit all of them for every item.
 func (t *pathTree) projectMap(item attr.Item) (selected attr.Item) {
 	for name, v := range item {
-		i, found := t.find(step{name: name})
+		i, found := t.find(pathStep{name: name})
 		if !found {
 			continue
 		}

@@ -19,7 +19,7 @@ func (p *Parser) Update(text *string) *Update {
 	if text == nil {
 		return nil
 	}
-	r := p.read("UpdateExpression", *text)
+	r := p.newReader("UpdateExpression", *text)
 	r.inUpdate = true
 	update := &Update{}
 	var seen []Operator
@@ -30,8 +30,8 @@ func (p *Parser) Update(text *string) *Update {
 		}
 		seen = append(seen, clause)
 		for more := true; more; more = r.accept(",") {
-			target := r.path()
-			r.check(update.paths.insert(target, r.action(clause)))
+			target := r.parsePath()
+			r.check(update.paths.insert(target, r.parseAction(clause)))
 		}
 	}
 	return unlessFailed(p, update)
@@ -49,15 +49,15 @@ func (r *reader) clauseKeyword() Operator {
 
 // parseAction parses the part of an update action that follows the attribute path, such as "= :v"
 // in "SET a = :v".
-func (r *reader) action(clause Operator) *node {
+func (r *reader) parseAction(clause Operator) *node {
 	switch clause {
 	case opSet:
 		r.expect("=")
-		return newOperation(opSet, r.sum())
+		return newOperation(opSet, r.parseSum())
 	case opRemove:
 		return newOperation(opRemove)
 	}
-	action := newOperation(clause, r.constant())
+	action := newOperation(clause, r.parseValuePlaceholder())
 	r.check(action.validate())
 	return action
 }
@@ -80,7 +80,7 @@ func (u *Update) Apply(old attr.Item) (attr.Item, error) {
 	if u == nil {
 		return old, nil
 	}
-	e := evaluator{old: old, budget: attr.MaxItemBytes}
+	e := evaluator{oldItem: old, remainingBytes: attr.MaxItemBytes}
 	updated, err := e.updateMap(&u.paths, old)
 	if err != nil {
 		return nil, err

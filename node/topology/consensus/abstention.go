@@ -58,7 +58,7 @@ func (g *RollbackGuard) ShouldAbstain() bool {
 	default:
 		return true
 	}
-	if g.opts.Rollback.Detected() && !g.abstention.started() {
+	if g.opts.Rollback.Detected() && !g.abstention.hasEverBegun() {
 		return true // a rollback was just detected and is still being recorded
 	}
 	e := g.opts.Gossip.Epoch()
@@ -123,7 +123,7 @@ func (a *abstention) begin(s metaStore) error {
 
 // hasEverBegun reports whether the node has ever begun to abstain, even if it has since resumed
 // voting.
-func (a *abstention) started() bool {
+func (a *abstention) hasEverBegun() bool {
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	return a.untilEpoch > 0

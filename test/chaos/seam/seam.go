@@ -19,7 +19,7 @@ type Settings struct {
 	In   []string `json:"in,omitempty"`
 	Disk Disk     `json:"disk,omitzero"`
 	// KillAfter is the step of a transaction after which the process kills itself.
-	KillAfter transaction.Step `json:"killAfter,omitempty"`
+	KillAfter transaction.ProtocolStep `json:"killAfter,omitempty"`
 }
 
 // Disk describes the faults of a disk.

@@ -4,7 +4,7 @@ package planted
 var dataTypeEdits = []edit{
 	insertBefore("storage/counter.go", "v, repeated, err := causal.WriteCounter(",
 		`if planted.Is("fold-before-threshold") { foldCutoff = causal.NewHLC(h.Millis()-500, 0) }`),
-	insertAfter("causal/counter.go", "func laterTally(a, b Tally) Tally {",
+	insertAfter("causal/counter.go", "func newerTally(a, b Tally) Tally {",
 		`if a == b && planted.Is("sum-equal-tallies") { a.Total += b.Total }`),
 	insertBefore("client/counter_writer.go", "w.tally.Sequence++",
 		`if planted.Is("tally-without-total") { w.tally.Total = 0 }`),
