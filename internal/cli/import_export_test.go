@@ -296,6 +296,27 @@ func TestImportStopsWithoutAQuorumAndResumes(t *testing.T) {
 	})
 }
 
+func TestImportRestartsInRecreatedBucket(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c, lines := cli{cluster: memcluster.Start(t, 3)}, sampleLines(t)
+		path := filepath.Join(t.TempDir(), "in.json")
+		// The truncated array stops each import at its end, which leaves a state file.
+		if err := os.WriteFile(path, []byte("["+strings.Join(lines, ",")+",{"), 0o600); err != nil {
+			t.Fatal(err)
+		}
+		args := []string{"import", "unicode", path, "--partition-key", "block", "--sort-key", "code"}
+		if r := c.run(t, args...); !strings.Contains(r.stderr, "to resume after") {
+			t.Fatalf("exit %d: %s", r.code, r.stderr)
+		}
+		c.must(t, "bucket", "drop", "unicode", "--yes")
+		c.must(t, "bucket", "create", "unicode")
+		c.run(t, args...)
+		if got := versions(t, c, "unicode"); got[1] != len(lines) {
+			t.Errorf("the new bucket has %d of %d items", got[1], len(lines))
+		}
+	})
+}
+
 // An import waits for a quorum that is briefly unavailable.
 func TestImportRetries(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {

@@ -110,6 +110,10 @@ func TestImportTableResumesDirectory(t *testing.T) {
 
 func TestImportTableRejectsOtherInput(t *testing.T) {
 	dir := writeDynamoDBExport(t, map[string]string{"id/manifest-files.json": ""})
+	truncated := t.TempDir()
+	if err := os.WriteFile(filepath.Join(truncated, "a.json.gz"), nil, 0o600); err != nil {
+		t.Fatal(err)
+	}
 	synctest.Test(t, func(t *testing.T) {
 		c := startWithTables(t, "orders")
 		c.must(t, "put", "a", tableItem("1"))
@@ -132,6 +136,7 @@ func TestImportTableRejectsOtherInput(t *testing.T) {
 			{"orders - --keep-siblings", valid, "--keep-siblings requires"},
 			{"default - --format dynamodb", valid, "not a DynamoDB table"},
 			{"missing - --format dynamodb", valid, "requires a table"},
+			{"orders " + truncated, "", "a.json.gz is empty"},
 			{"default " + dir, "", "is a directory"},
 			{"orders " + dir, "", "directory of one export"},
 			{"orders " + filepath.Join(dir, "id"), "", "no data files"},

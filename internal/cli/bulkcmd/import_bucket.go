@@ -32,6 +32,7 @@ func (i *importer) prepareBucket(ctx context.Context) error {
 		if err != nil {
 			return err
 		}
+		i.in.baseState.BucketID = created.ID
 		i.env.Notef("Created bucket %s (N=%d, %s).", created.Name, created.N, render.ConflictName(created.Conflict))
 	}
 	if i.exportedPolicy != client.ConflictDefault && i.exportedPolicy != policy {

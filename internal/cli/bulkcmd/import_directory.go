@@ -62,6 +62,8 @@ func listDataFiles(dir, statePath string) (paths []string, fingerprint string, e
 		case !info.Mode().IsRegular():
 			return nil, "", fmt.Errorf(
 				"%s is not a data file; specify the directory of one export (AWSDynamoDB/ID)", path)
+		case info.Size() == 0 && strings.HasSuffix(name, ".gz"):
+			return nil, "", fmt.Errorf("%s is empty, so it is not a valid gzip file; download it again", path)
 		case !os.SameFile(info, state):
 			fmt.Fprintf(hash, "%q %d %d\n", name, info.Size(), info.ModTime().UnixNano())
 			paths = append(paths, path)

@@ -1,6 +1,7 @@
 package bulkcmd
 
 import (
+	"cmp"
 	"crypto/sha256"
 	"encoding/hex"
 	"fmt"
@@ -16,10 +17,12 @@ const hashedPrefixBytes = 64 << 10
 // importState identifies an import and records its progress.
 type importState struct {
 	// Cluster is the cluster ID in hex. Progress in one cluster does not apply to another.
-	Cluster string    `json:"cluster_id"`
-	Bucket  string    `json:"bucket"`
-	Fields  keyFields `json:"fields"`
-	Format  string    `json:"format,omitempty"` // the value of --format
+	Cluster string `json:"cluster_id"`
+	Bucket  string `json:"bucket"`
+	// BucketID distinguishes a recreated bucket from its predecessor. Earlier releases omit it.
+	BucketID uint64    `json:"bucket_id,omitempty"`
+	Fields   keyFields `json:"fields"`
+	Format   string    `json:"format,omitempty"` // the value of --format
 	// Quotes and SkipRows are the values of --quotes and --skip-rows. They affect how rows are
 	// numbered.
 	Quotes   string `json:"quotes,omitempty"`
@@ -71,10 +74,14 @@ func (in *importInput) seekToCheckpoint(env *cmdenv.Env, f *importFlags) error {
 // newState returns an importState that holds the target cluster, the bucket and the flags. The
 // caller adds the fields that identify the input file.
 func (f *importFlags) newState() importState {
-	return importState{
+	state := importState{
 		Cluster: f.clusterID, Bucket: f.bucket, Fields: f.keyFields, Format: string(f.format),
 		Quotes: string(f.quoteMode), SkipRows: f.skipRows,
 	}
+	if f.targetBucket != nil {
+		state.BucketID = f.targetBucket.ID
+	}
+	return state
 }
 
 // loadState reads the state file and sets in.resumeLine and in.resumeOffset from it. It ignores a
@@ -87,6 +94,7 @@ func (in *importInput) loadState(env *cmdenv.Env) error {
 	}
 	same := old
 	same.Line, same.Offset = 0, 0
+	same.BucketID = cmp.Or(old.BucketID, in.baseState.BucketID)
 	if same != in.baseState || old.Line < 0 || old.Offset < 0 || old.Offset > old.Size {
 		env.Notef("State file %s belongs to a different import, so this import starts from the beginning.",
 			in.stateFile.path)

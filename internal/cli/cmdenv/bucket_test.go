@@ -30,7 +30,7 @@ func TestFindBucketDistinguishesTimeoutFromAbsence(t *testing.T) {
 		t.Errorf("got %v, %v, want no bucket and no error", b, err)
 	}
 	_, err := FindBucket(t.Context(), client.Through(locateTimesOut{conn}), "missing")
-	if !errors.Is(err, client.ErrUnavailable) {
-		t.Errorf("got %v, want %v", err, client.ErrUnavailable)
+	if !errors.Is(err, client.ErrConnect) {
+		t.Errorf("got %v, want %v", err, client.ErrConnect)
 	}
 }
