@@ -53,3 +53,14 @@ func TestDeniedUploadWithoutBucket(t *testing.T) {
 		t.Errorf("got %v, want %s", err, want)
 	}
 }
+
+func TestRoleGrantCannotBeScoped(t *testing.T) {
+	for _, g := range []grant{{grantee: "app", role: "ops", bucket: "b"}, {grantee: "app", role: "ops", prefix: "p"}} {
+		if g.validate(false) == nil {
+			t.Errorf("%+v was accepted, although its scope would be ignored", g)
+		}
+		if err := g.validate(true); err != nil {
+			t.Errorf("%+v, stored by an earlier release, cannot be revoked: %v", g, err)
+		}
+	}
+}

@@ -244,6 +244,8 @@ func (g grant) validate(revoke bool) error {
 		return errors.New("the admin user always has all permissions")
 	case g.role != "" && g.permission != 0:
 		return errors.New("a grant must specify either a permission or a role, not both")
+	case g.role != "" && !revoke && (g.bucket != "" || g.prefix != ""):
+		return errors.New("a role cannot be limited to a bucket or a prefix")
 	case g.role != "":
 		return identity.ValidateUserName(g.role)
 	case g.permission == 0 && revoke && g.bucket == "" && g.prefix == "":
