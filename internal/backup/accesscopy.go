@@ -38,7 +38,7 @@ type accessCopier struct {
 // run polls the users and permissions, and archives them when they change.
 func (ac *accessCopier) run(ctx context.Context) {
 	var seen uint64   // fingerprint of the permissions at the last poll
-	var marked uint64 // see markArchivedCopyOutdated
+	var marked uint64 // fingerprint that markArchivedCopyOutdated last checked
 	var due time.Time // when to next compare the permissions with the archive
 	for workers.Sleep(ctx, accessPollInterval) {
 		if !ac.o.State.Snapshot().Archiving.On {
@@ -105,7 +105,8 @@ func (ac *accessCopier) markArchivedCopyOutdated(ctx context.Context, lastMarked
 	}
 	recorded, _ := ac.o.State.UsersBackup()
 	name, _ := archive.ParseAccessName(recorded)
-	// A node without the key cannot compare, so it assumes that the copy lacks a change.
+	// Comparing fingerprints requires the archive's encryption key. A node without the key assumes
+	// that the archived copy is outdated.
 	if key, err := ac.conn.key(); err != nil || name.Fingerprint != key.AccessFingerprint(local.Bytes()) {
 		if err := ac.o.State.MarkUsersBackupOutdated(ctx, recorded); err != nil {
 			return err
@@ -180,7 +181,7 @@ func (ac *accessCopier) recordCopyInMetadata(ctx context.Context, name archive.A
 // accessCopies reads a cluster's access copies, the archived snapshots of its users and
 // permissions.
 type accessCopies struct {
-	store *store.Store // the cluster's folder
+	store *store.Store // the cluster's folder in the archive
 	key   archive.Key
 	names archive.AccessCopies
 }

@@ -35,16 +35,20 @@ type Archiver struct {
 	// on-disk spool. Only Start, tick and Shutdown modify it, under mu.
 	spooledUntil causal.HLC
 
-	mu               sync.Mutex
-	started          bool
-	spool            *spool.Spool
+	mu      sync.Mutex
+	started bool
+	spool   *spool.Spool
+	// ledger tracks how far each member has archived its writes.
 	ledger           *progressLedger
-	lastObjectNumber uint64   // number of the last log object
-	packs            struct { // accessed only by upload
+	lastObjectNumber uint64 // sequence number of the last uploaded log object
+	// packs groups uploaded log objects into larger, merged objects (see spool.Pack). Only
+	// uploadDueBatches accesses it.
+	packs struct {
 		spool *spool.Spool
 		spool.Packs
 	}
 	inFlightBatch *logBatch // the batch that is being uploaded, or whose upload has failed
+	// packCh passes merged log objects to packLoop for upload.
 	packCh        chan packJob
 	lastObjectEnd causal.HLC // end time of the last log object
 	// overflowEnd is the end of the last period in which segments were discarded because the spool
@@ -57,10 +61,15 @@ type Archiver struct {
 	// takeoverRequests holds the takeovers that have not started yet. It maps a process ID to a
 	// time, and the process's writes after that time must be archived. takeovers lists the
 	// takeovers that have started.
-	takeoverRequests    map[uint64]causal.HLC
-	takeovers           []takeover
-	needsStateSave      bool             // a process presumed dead is alive; see saveStateIfDirty
-	lastPeerRecheckTime time.Time        // when a peer last reported the failure of a member that is alive here
+	takeoverRequests map[uint64]causal.HLC
+	takeovers        []takeover
+	// needsStateSave is set when the state on disk lists a takeover of a process that has turned
+	// out to be alive. See saveStateIfDirty.
+	needsStateSave bool
+	// lastPeerRecheckTime is when this node last triggered a ping of all members, because a peer
+	// reported the failure of a member that still seemed alive. It limits these pings to one per
+	// second.
+	lastPeerRecheckTime time.Time
 	lastUploadTime      time.Time        // when a log object was last uploaded
 	problems            map[string]error // current errors, keyed by a description of the failing activity
 
@@ -74,7 +83,7 @@ type Archiver struct {
 	spooledCh, tickCh, reportCh chan struct{}
 	uploadNow                   atomic.Bool // makes uploadLoop skip the rest of its interval
 
-	lastBackupRequest causal.HLC // the last full backup request that tick has seen
+	lastBackupRequest causal.HLC // time of the newest full backup request that tick has handled
 	fullBackupReport  atomic.Pointer[pb.FullBackupReport]
 	fullBackupCh      chan struct{} // wakes fullBackupRunner.run
 
@@ -91,7 +100,7 @@ func newArchiver(o *Options, conn *archiveConn, u *Uploader, peers *peerReports,
 	}
 }
 
-// stateKey is the storage metadata key of the archiving state that survives restarts.
+// archiverStateKey is the storage metadata key of the archiving state that survives restarts.
 const stateKey = "node/archive"
 
 // Start begins recording changes if backups are enabled. The node must call it at startup, before
@@ -228,9 +237,9 @@ func (a *Archiver) saveState(complete bool, write func(string, []byte) error) er
 }
 
 // saveStateIfDirty saves the archiving state if needsStateSave is set. That happens when this node
-// archived the writes of a peer process that seemed dead, and the process turns out to be alive.
-// The saved state still claims that all of that process's writes are archived, and this node must
-// not repeat the claim after a restart.
+// took over a peer process that seemed dead, and the process turns out to be alive. The state on
+// disk still records the takeover as complete. After a restart, this node would then wrongly report
+// that it has archived all writes that it received from that process.
 func (a *Archiver) saveStateIfDirty() error {
 	a.mu.Lock()
 	unsaved := a.needsStateSave
@@ -341,17 +350,18 @@ func (a *Archiver) updateLedger(snap *metadata.Snapshot) (frontier causal.HLC, u
 	return frontier, healthy && (a.uploadedHeadersAreStale(frontier) || slices.ContainsFunc(a.takeovers, awaitsUpload))
 }
 
-// uploadedHeadersAreStale reports whether another upload would make more writes restorable. The
-// headers of the uploaded log objects determine the latest restorable time. They are stale if the
-// archive frontier has passed that time and something has been written since that time. The caller
-// holds mu.
+// uploadedHeadersAreStale reports whether uploading a log object, even an empty one, would make
+// more writes restorable. A restore derives the latest restorable time from the progress recorded
+// in the uploaded log headers, which can lag behind the archive frontier. The lag matters only if
+// some write is newer than the latest restorable time. The caller holds mu.
 func (a *Archiver) uploadedHeadersAreStale(frontier causal.HLC) bool {
 	restorable := a.ledger.latestRestorable()
 	return frontier > restorable && a.ledger.newestWrite() > restorable
 }
 
-// setProblem records the outcome of an activity; a nil err clears the problem. It logs only the
-// first failure and the recovery.
+// setProblem records err as the current error of a background activity, or clears the error if err
+// is nil. problem is the status text that describes the activity's failure. Only the first failure
+// and the recovery are logged.
 func (a *Archiver) setProblem(problem string, err error) {
 	if errors.Is(err, context.Canceled) {
 		return
@@ -419,7 +429,7 @@ func (a *Archiver) OnPeerReport(id ring.NodeID, process uint64, r *pb.ArchiveRep
 	if a.ledger.applyReport(id, process, r, a.o.Now()) {
 		workers.Notify(a.tickCh)
 	}
-	if a.ledger.unmarkTakenOver(process) { // the process was only unreachable
+	if a.ledger.unmarkTakenOver(process) { // it was presumed dead, but has just sent a report
 		a.needsStateSave = true
 	}
 	a.takeovers = slices.DeleteFunc(a.takeovers, func(c takeover) bool { return c.process == process })

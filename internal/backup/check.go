@@ -55,8 +55,8 @@ type checkResult struct {
 	numRequests int64
 }
 
-// checkedBackupState is the backup state under which an archive check ran. Any change makes the
-// result obsolete.
+// checkedBackupState holds the backup settings and the full backup's completion status at the start
+// of an archive check. If either changes, the check's cached result is not reused.
 type checkedBackupState struct {
 	archiving      metadata.Archiving
 	fullBackupDone bool
@@ -69,6 +69,8 @@ type checkCache struct {
 	doneCh     chan struct{} // nil unless a caller waits; closed when the next check ends
 }
 
+// isReusable reports whether the cached result r is recent enough under policy p, and was computed
+// for the backup state subject. r may be nil.
 func (r *checkResult) reusable(p checkReusePolicy, subject checkedBackupState, now time.Time) bool {
 	return r != nil && r.backupState == subject &&
 		now.Sub(r.finishedAt) < max(p.minAge, time.Duration(r.numRequests)*p.perRequest)
@@ -139,8 +141,10 @@ func (mon *Monitor) checkLoop(ctx context.Context) {
 	}
 }
 
+// unrestorable reports whether the check found that the latest writes cannot be restored.
 func (r *checkResult) unrestorable() bool { return r != nil && r.Problem != "" }
 
+// check inspects the archive to find the restorable times, without using the cached result.
 func (mon *Monitor) check(ctx context.Context, subject checkedBackupState) *checkResult {
 	ctx, cancel := context.WithTimeout(ctx, checkTimeout)
 	defer cancel()
@@ -156,7 +160,7 @@ func (mon *Monitor) check(ctx context.Context, subject checkedBackupState) *chec
 		result.ArchiveCheck = &pb.ArchiveCheck{Error: err.Error()}
 	} else {
 		if enabledFor < maxFrontierLag {
-			report.Problems = nil // the first uploads are still in flight
+			report.Problems = nil // backups were just enabled, so the first uploads are still in flight
 		}
 		result.ArchiveCheck = assessSurvey(report, uploaded, starting)
 	}

@@ -5,16 +5,16 @@ import "time"
 // Config holds the node settings that backups use. Package node/config documents each field under
 // the same name.
 type Config struct {
-	Name string
-	Dir  string
+	Name string // node name
+	Dir  string // data directory
 
-	Archive                  string
+	Archive                  string // directory or URL of the archive
 	ArchiveKey               string // path of the key file
 	ArchiveCredentials       string
 	ArchiveCredentialsSource string
 	ArchiveCA                string
 	ArchiveInterval          time.Duration
-	ArchiveLock              time.Duration // object lock duration
+	ArchiveLock              time.Duration // how long S3 Object Lock protects uploaded objects
 	ArchiveSpool             int64         // maximum bytes on disk that await upload
 	BaseInterval             time.Duration // interval between full backups
 	RepairWindow             Schedule

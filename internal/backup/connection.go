@@ -57,7 +57,8 @@ func (c *archiveConn) open(ctx context.Context) (*store.Store, archive.Key, erro
 	} else if st != nil {
 		st.CloseIdle()
 	}
-	if !errors.Is(err, errNotConfigured) || c.o.State.Snapshot().Archiving.On { // normal if backups are off
+	// Having no archive configured counts as a failure only while backups are enabled.
+	if !errors.Is(err, errNotConfigured) || c.o.State.Snapshot().Archiving.On {
 		c.countFailure(err)
 	}
 	return st, key, err
@@ -129,8 +130,8 @@ func (c *archiveConn) currentIdentity() archiveIdentity {
 	return c.identity
 }
 
-// adoptSavedIdentity adopts the identity that an earlier process saved, unless this process has
-// already opened the archive.
+// adoptSavedIdentity sets the archive's ID and address to the values that this node saved before it
+// restarted. It does nothing if the node has opened the archive since.
 func (c *archiveConn) adoptSavedIdentity(saved archiveIdentity) {
 	c.mu.Lock()
 	defer c.mu.Unlock()

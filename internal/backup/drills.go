@@ -57,7 +57,7 @@ func (ds *Drills) List(ctx context.Context, cluster string, limit int) ([]*pb.Dr
 	return out, nil
 }
 
-// namedDrill is a report and its name in the archive.
+// namedDrill is a drill report and the name of the archive object that stores it.
 type namedDrill struct {
 	name string
 	*pb.Drill

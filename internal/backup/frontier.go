@@ -36,9 +36,9 @@ func (a *Archiver) latestRestorable() causal.HLC {
 	return a.ledger.latestRestorable()
 }
 
-// advanceLastWrite makes this node report a write at the given time, which must be a segment
-// boundary (the end of a second). All members then upload their logs up to that time, even if the
-// cluster is idle.
+// advanceLastWrite raises the time of this node's last write, as reported to its peers, to at least
+// the given segment boundary (the end of a second). Every member uploads its log up to the newest
+// reported write, so that time soon becomes restorable even in an idle cluster.
 func (a *Archiver) advanceLastWrite(at causal.HLC) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
@@ -46,9 +46,9 @@ func (a *Archiver) advanceLastWrite(at causal.HLC) {
 }
 
 // checkArchivedOrPromptUpload reports, without blocking, whether the archive is complete up to the
-// given segment boundary (the end of a second). If it is not, this node reports a write in its
-// latest spooled segment, which prompts all members to upload their logs. An idle cluster would
-// otherwise upload only once a minute.
+// given segment boundary (the end of a second). If it is not, this node pretends to its peers that
+// its latest spooled segment holds a write. That prompts all members to upload their logs, which an
+// idle cluster would otherwise do only once a minute.
 func (a *Archiver) checkArchivedOrPromptUpload(at causal.HLC) bool {
 	a.mu.Lock()
 	defer a.mu.Unlock()
@@ -63,13 +63,13 @@ func (a *Archiver) checkArchivedOrPromptUpload(at causal.HLC) bool {
 	return false
 }
 
-// metadataFrontierLoop prompts a log upload after each change to the cluster metadata, so that the
+// uploadOnMetadataChangeLoop prompts a log upload after each change to the cluster metadata, so that the
 // change soon becomes restorable. Archiving a new copy of the users and permissions also changes
 // the metadata. An idle cluster uploads only once a minute, so without this loop a restore to the
 // latest time would lack the last changes to buckets and permissions.
 func (a *Archiver) metadataFrontierLoop(ctx context.Context) {
 	seen := a.o.State.Fingerprint()
-	var pending causal.HLC // the boundary after the last change, until it is restorable
+	var pending causal.HLC // end of the second of the last change; 0 once that time is restorable
 	for workers.Sleep(ctx, time.Second) {
 		if fingerprint := a.o.State.Fingerprint(); fingerprint != seen {
 			seen, pending = fingerprint, boundaryAfter(a.o.Clock.Peek().Millis())

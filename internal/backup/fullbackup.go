@@ -26,7 +26,7 @@ import (
 )
 
 const (
-	// fullBackupsKey is the storage metadata key of this node's backupRecords.
+	// fullBackupRecordsKey is the storage metadata key of this node's backupRecords.
 	fullBackupsKey = "node/bases"
 	// fullBackupPollInterval is how often a node checks which full backups are due.
 	fullBackupPollInterval = 10 * time.Second
@@ -46,7 +46,9 @@ type fullBackupRunner struct {
 	uploader        *Uploader
 	restoreThrottle *restoreThrottle
 
-	numRestoreBackups atomic.Uint64 // numbers the full backup objects of restored buckets
+	// numRestoreBackups counts the full backup objects of restored buckets, to give each a unique
+	// name.
+	numRestoreBackups atomic.Uint64
 }
 
 // run writes full backups as they become due.
@@ -54,10 +56,11 @@ func (f *fullBackupRunner) run(ctx context.Context) {
 	var (
 		records      backupRecords
 		requested    causal.HLC
-		minWatermark causal.HLC // see requiredLowWatermark
-		failure      error      // the last error since the last request
+		minWatermark causal.HLC // low watermark that a requested backup must exceed
+		failure      error      // latest error since a full backup was last requested
 	)
-	failed := make(map[antientropy.GroupPartition]time.Time) // bounded by the partitions
+	// failed holds the time at which the backup of each partition last failed.
+	failed := make(map[antientropy.GroupPartition]time.Time)
 	pause := fullBackupPollInterval
 	for number := uint64(0); workers.SleepOrWake(ctx, pause, f.archiver.fullBackupCh); {
 		if pause = fullBackupPollInterval; !f.archiver.hasUploadedLog() {
@@ -86,7 +89,8 @@ func (f *fullBackupRunner) run(ctx context.Context) {
 			f.publishProgress(records, nil)
 			err = f.write(ctx, number+1, due, records)
 			number++
-			if partErr, ok := errors.AsType[*partitionError](err); ok { // do not let it block other partitions
+			// Skip a failed partition for a while, so that it does not block the others.
+			if partErr, ok := errors.AsType[*partitionError](err); ok {
 				failed[partErr.GroupPartition] = f.o.Now()
 			}
 		}

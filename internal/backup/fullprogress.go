@@ -16,7 +16,8 @@ import (
 // partition is backed up by the node that leads its watermark rounds. Each node reports how many of
 // its partitions it has backed up since a full backup was last required.
 
-// backupRecord describes the last full backup that this node wrote of a partition.
+// backupRecord describes the last full backup that this node wrote of a partition. The backup
+// reflects every write up to lowWatermark, and no write after end.
 type backupRecord struct{ lowWatermark, end causal.HLC }
 
 // backupRecords maps each partition to this node's last full backup of it. Looking up a partition
@@ -54,8 +55,9 @@ func (a *Archiver) handleBackupRequest(archiving metadata.Archiving) {
 // members have archived their writes up to the request. After that, the function returns the
 // current time and starts a watermark round to advance the low watermarks.
 //
-// The request time itself would be too low. If a log object was lost, the gap extends to the end of
-// the node's next object, which can be after the request.
+// Using the request time as the threshold would not be enough. The new backup must be restorable
+// even if a log object from before the request was lost. A restore treats the log as missing until
+// the end of the object that follows the lost one, and that end can be after the request.
 func (f *fullBackupRunner) requiredLowWatermark(requested causal.HLC) causal.HLC {
 	if requested == 0 {
 		return 0
@@ -100,10 +102,11 @@ func (a *Archiver) setFullBackupReport(r *pb.FullBackupReport, requested bool) {
 	}
 }
 
-// fullBackupProgress adds up the members' reports. It returns nil while some members run a version
-// that sends no report. restorable is the latest restorable time; the full backup counts as done
-// only if it ends by then. A caller that also displays the latest restorable time must pass the
-// same value, so that the two results agree.
+// fullBackupProgress returns the cluster-wide progress of the current full backup, summed over the
+// members' reports. It returns nil while some members run a release that sends no report.
+// restorable is the latest restorable time; the full backup counts as done only if it ends by then.
+// A caller that also displays the latest restorable time must pass the same value, so that the two
+// results agree.
 func (mon *Monitor) fullBackupProgress(snap *metadata.Snapshot, restorable causal.HLC) *pb.FullBackupProgress {
 	if !snap.MembersSupport(metadata.FeatureCheckedRestore) {
 		return nil
@@ -137,7 +140,9 @@ func (mon *Monitor) fullBackupProgress(snap *metadata.Snapshot, restorable causa
 			out.Problem = cmp.Or(out.Problem, "node "+mon.o.Members.Name(m.ID)+": "+r.GetProblem())
 		}
 	}
-	out.Written = min(out.Written, out.Partitions) // reports can overlap while a partition changes its leader
+	// Two nodes can count the same partition while responsibility for its backup moves between
+	// them.
+	out.Written = min(out.Written, out.Partitions)
 	switch out.Done = finished && out.Written == out.Partitions; {
 	case out.Done:
 		out.Problem = ""
@@ -150,7 +155,7 @@ func (mon *Monitor) fullBackupProgress(snap *metadata.Snapshot, restorable causa
 }
 
 // oldestBackupAge returns the age of the oldest full backup among the partitions that this node
-// leads. For a partition without a full backup, the age is the time since backups were enabled.
+// backs up. For a partition without a full backup, the age is the time since backups were enabled.
 func (f *fullBackupRunner) oldestBackupAge(snap *metadata.Snapshot) time.Duration {
 	records, err := f.loadRecords()
 	parts := f.o.Rounds.LedPartitions()

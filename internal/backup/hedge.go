@@ -19,7 +19,7 @@ type requestHedger struct {
 	self ring.NodeID
 	// stallTimeout is how long all attempts may make no progress before another one starts.
 	stallTimeout time.Duration
-	// overdueAfter, if not zero, is the delay after which a second attempt starts even if the first
+	// hedgeDelay, if not zero, is the delay after which a second attempt starts even if the first
 	// has not stalled.
 	overdueAfter time.Duration
 }
@@ -38,12 +38,13 @@ type hedgedUpload interface {
 
 // hedgeResult is the outcome of a hedged upload.
 type hedgeResult struct {
-	// err is nil if winningRoute has uploaded the object. Otherwise it is history.ErrNameTaken from
-	// any route, or the error of the direct attempt.
+	// err is nil if the upload succeeded. Otherwise it is history.ErrNameTaken from any attempt, or
+	// the error of this node's own (direct) attempt.
 	err          error
-	winningRoute ring.NodeID
+	winningRoute ring.NodeID   // the node that uploaded the object: this node or a peer
 	duration     time.Duration // duration of the winning attempt
-	// directErr is nil if the direct attempt succeeded or was never started.
+	// directErr is the error of this node's attempt to upload without a proxy. It is nil if that
+	// attempt succeeded or was never started.
 	directErr error
 }
 
@@ -88,7 +89,8 @@ func (h requestHedger) run(ctx context.Context, upload hedgedUpload) (result hed
 			}
 		case <-timer.C:
 			upload.onStall()
-			if len(queue) == 0 && len(running) <= maxProxies { // a route may have recovered
+			// If all routes have been tried, queue the failed ones again. They may have recovered.
+			if len(queue) == 0 && len(running) <= maxProxies {
 				queue = slices.DeleteFunc(upload.routes(), func(id ring.NodeID) bool {
 					return slices.Contains(running, id)
 				})
@@ -105,7 +107,7 @@ func (h requestHedger) run(ctx context.Context, upload hedgedUpload) (result hed
 				}
 				return done
 			}
-			if errors.Is(done.err, history.ErrNameTaken) { // no route can succeed
+			if errors.Is(done.err, history.ErrNameTaken) { // uploading through another node would fail too
 				result.err = done.err
 				return result
 			}

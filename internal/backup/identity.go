@@ -3,9 +3,9 @@ package backup
 // A node can upload through a peer (a proxy), but only if both use the same archive. Comparing
 // addresses is not enough: one archive can have different URLs or mount paths on different nodes,
 // and one path can lead to different disks. Nodes therefore compare archive IDs. The ID is the
-// random salt of the archive's marker, so it differs for every archive made by "backup init" or
-// "backup copy", even with the same key. A byte-for-byte copy made with another tool has the same
-// ID as its source.
+// random salt of the object that is written when the archive is created (archive.MarkerName). It
+// differs for every archive made by "backup init" or "backup copy", even with the same key. A
+// byte-for-byte copy made with another tool has the same ID as its source.
 
 // archiveIdentity is the ID of the archive that this node last opened, and the address that it
 // used.

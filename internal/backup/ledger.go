@@ -39,15 +39,16 @@ const (
 // disk, which may be lost.
 type progressLedger struct {
 	self    ring.NodeID
-	process uint64
+	process uint64 // ID of this node's current server process
 	// archivedUntil is the time up to which this node has archived its changes, not counting any
 	// that its earlier processes left unarchived. lastWrite is the end time of the last log segment
 	// that holds a write of this node. idleUntil is a time up to which the current process
 	// coordinated no writes, and so has nothing to archive.
 	archivedUntil, lastWrite, idleUntil causal.HLC
 	members                             map[ring.NodeID]*memberProgress
-	endedProcesses                      map[uint64]*endedProcess
-	takenOver                           []uint64 // the last ended processes whose writes this node has archived
+	endedProcesses                      map[uint64]*endedProcess // keyed by process ID
+	// takenOver lists the most recent ended processes whose writes this node has archived.
+	takenOver []uint64
 	// lastHeader is the header of this process's last log object, or zero if there is none.
 	lastHeader archive.LogHeader
 	// metadataName names the latest cluster metadata that this node knows to be in the archive.
@@ -56,11 +57,13 @@ type progressLedger struct {
 
 // memberProgress is the reported progress and the observed health of a peer.
 type memberProgress struct {
-	process                  uint64
+	process uint64 // ID of the peer's server process; 0 until its first report
+	// archivedUntil is the time up to which the peer has archived its writes. lastWrite is the end
+	// time of the last log segment that holds one of them.
 	archivedUntil, lastWrite causal.HLC
 	uploadedUntil            causal.HLC // known end of the peer's uploaded log, over all its processes
-	takenOver                []uint64
-	endedProcesses           []uint64 // the peer's earlier processes that still have unarchived writes
+	takenOver                []uint64   // ended processes whose writes the peer has archived
+	endedProcesses           []uint64   // the peer's earlier processes that still have unarchived writes
 	lastHeader               archive.LogHeader
 	firstReportAt            time.Time // when the first report of the process arrived
 	lastSeen                 time.Time // when the peer last responded
@@ -69,9 +72,11 @@ type memberProgress struct {
 
 // endedProcess is a process that ended, or is presumed dead, before it archived all its writes.
 type endedProcess struct {
-	node           ring.NodeID
-	archivedUntil  causal.HLC
-	takeoverDone   bool // all live members have archived the writes they got from it
+	node          ring.NodeID
+	archivedUntil causal.HLC
+	// takeoverDone is set once all live members have archived the writes that they received from
+	// this process.
+	takeoverDone   bool
 	takeoverDoneAt time.Time
 }
 
@@ -112,9 +117,10 @@ func (l *progressLedger) applyReport(
 	m.takenOver = r.GetCovered()
 	if log, err := archive.DecodeLogHeader(r.GetLog()); err == nil && log.ArchivedUntil >= m.lastHeader.ArchivedUntil {
 		m.lastHeader = log
-		// Until this process has checked the archive itself, borrow the metadata name from a peer.
-		// Every log header should name the cluster metadata. Otherwise a restore assumes an older
-		// release, and skips its check for log objects that were lost around a disk rollback.
+		// Until this node has confirmed which cluster metadata object is in the archive, use the
+		// object name from the peer's header in this node's own log headers. A restore assumes that
+		// a header without such a name comes from an older release, and then skips its check for
+		// log objects that were lost around a disk rollback.
 		l.metadataName = cmp.Or(l.metadataName, log.Metadata)
 	}
 	m.endedProcesses = m.endedProcesses[:0]
@@ -179,7 +185,7 @@ func (l *progressLedger) updateLiveness(
 		switch {
 		case h.responsive:
 			m.lastSeen, m.dead = now, false
-			delete(l.endedProcesses, m.process) // the process was only unreachable
+			delete(l.endedProcesses, m.process) // the member responds, so its process has not ended
 		case m.process == 0:
 			m.dead = live[id] == nil
 		default:

@@ -19,8 +19,8 @@ import (
 // these tags. The states of a record therefore sort directly before the item locks that refer to
 // that record.
 const (
-	tagRecord = iota
-	tagLock   // followed by the item's key
+	tagRecord = iota // a state of the transaction record
+	tagLock          // a locked item; the item's key follows the tag
 
 	recordKeyBytes = len(causal.Lock{}.Record)
 )
@@ -39,12 +39,12 @@ type LockResolver struct {
 	fs     vfs.FS
 	dir    string
 	sorter *storage.Sorter // nil until the first lock
-	// oldestAttemptStart is a time before the start of every transaction attempt that holds one of the added
-	// locks.
+	// oldestAttemptStart is a lower bound on the start times of the transaction attempts whose
+	// locks were passed to Add.
 	oldestAttemptStart causal.HLC
-	// numReadAttempts counts the attempts to read the transaction records. A damaged object causes a new
-	// attempt. Each sorter entry carries its attempt's number, so that join can ignore the entries
-	// of failed attempts.
+	// numReadAttempts counts the attempts to read the transaction records from the archive. The
+	// read starts over when it finds a damaged object. Each record in the sorter carries the number
+	// of its read attempt, so that join can ignore the records from failed reads.
 	numReadAttempts uint32
 }
 
@@ -144,7 +144,9 @@ func (r *LockResolver) readRecords(ctx context.Context, cut *history.Cut) ([]his
 // each lock whose transaction attempt has committed.
 func (r *LockResolver) join(ctx context.Context, apply func(key []byte, s causal.State) error) error {
 	var merger history.Merger
-	var committed causal.RequestID // of the preceding record; attempt IDs are unique across records
+	// committed is the attempt that committed according to the last transaction record seen, or
+	// zero. Attempt IDs are globally unique, so it cannot match the lock of another transaction.
+	var committed causal.RequestID
 	merge := func(value []byte) error {
 		if read := binary.BigEndian.Uint32(value); read != 0 && read != r.numReadAttempts {
 			return nil

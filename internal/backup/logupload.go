@@ -153,14 +153,18 @@ func (a *Archiver) nextBatch(skipIdle bool) *logBatch {
 func (a *Archiver) uploadDueBatches(ctx context.Context, stopping bool) error {
 	for b := a.nextBatch(stopping); b != nil; b = a.nextBatch(true) {
 		if err := a.uploadLog(ctx, logObject(b.spool, b.name, b.header, b.files)); err != nil {
-			if errors.Is(err, history.ErrNameTaken) { // the changes stay in the spool for the next number
+			// If another object has this name, skip its sequence number. The changes stay in the
+			// spool and are uploaded under the next number.
+			if errors.Is(err, history.ErrNameTaken) {
 				a.mu.Lock()
 				a.lastObjectNumber, a.lastObjectEnd, a.inFlightBatch = b.name.Number, b.name.End, nil
 				a.mu.Unlock()
 			}
 			return err
 		}
-		if a.packs.spool != b.spool { // a new spool reuses file numbers
+		// Re-enabling backups creates a new spool, which reuses file numbers. Discard the
+		// unfinished pack (merged log object), because it refers to files of the old spool.
+		if a.packs.spool != b.spool {
 			a.packs.spool, a.packs.Packs = b.spool, spool.Packs{}
 		}
 		pack := a.packs.Add(b.name, b.header, b.files)
@@ -170,7 +174,9 @@ func (a *Archiver) uploadDueBatches(ctx context.Context, stopping bool) error {
 		a.ledger.archivedUntil = max(a.ledger.archivedUntil, b.upTo)
 		a.ledger.lastHeader = b.header
 		for _, c := range b.takeovers {
-			if slices.Contains(a.takeovers, c) { // unless the process has turned out to be alive
+			// A takeover is no longer listed if its process turned out to be alive during the
+			// upload.
+			if slices.Contains(a.takeovers, c) {
 				a.ledger.markTakenOver(c.process)
 			}
 		}
@@ -189,7 +195,9 @@ func (a *Archiver) uploadDueBatches(ctx context.Context, stopping bool) error {
 						"restoring from unmerged segments will take longer")
 			}
 		}
-		if !stopping { // with a slow archive and steady writes, this loop never ends
+		// With a slow archive and steady writes, this loop never ends. Upload metadata changes
+		// between batches, so that they are not starved.
+		if !stopping {
 			a.setProblem(problemUploadFailed, a.uploadMetadata(ctx))
 		}
 	}
@@ -237,7 +245,7 @@ func (a *Archiver) packLoop(ctx context.Context) {
 	}
 }
 
-// logObject returns the log object that holds some spool files.
+// logObject builds an unencrypted log object from the given spool files.
 func logObject(s *spool.Spool, name archive.Name, log archive.LogHeader, files []spool.File) plaintextObject {
 	o := plaintextObject{name: name.String()}
 	o.header, o.blockSizes, o.blocks = s.LogObjectContents(log, files)
@@ -325,6 +333,6 @@ func (a *Archiver) hasUploadedLog() bool {
 // metadataUpload tracks whether the current version of the cluster metadata is in the archive.
 type metadataUpload struct {
 	fingerprint uint64
-	seenAt      time.Time
+	seenAt      time.Time // when this node first saw this version, or last began to recheck it
 	archived    bool
 }

@@ -56,8 +56,8 @@ func (mon *Monitor) CheckAllReady(ctx context.Context) error {
 	return ctx.Err()
 }
 
-// isNotAttempted reports whether a node's problem means only that the node has just started and has
-// not contacted the archive yet.
+// isNotAttempted reports whether the error text in a node's archive report means only that the node
+// has just started and has not contacted the archive yet.
 func isNotAttempted(problem string) bool {
 	return problem == problemUnreachable+": "+errNotAttempted.Error()
 }

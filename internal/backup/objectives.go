@@ -94,6 +94,7 @@ func (ds *Drills) RecoveryObjectives(ctx context.Context) ([]*pb.RecoveryWish, *
 	return objectives, last[0].Drill
 }
 
+// cachedRestoreDrills returns the cached reports of restore drills, newest first.
 func (ds *Drills) lastDrills() []namedDrill {
 	ds.cache.mu.Lock()
 	defer ds.cache.mu.Unlock()
@@ -118,7 +119,7 @@ func (ds *Drills) objectives(snap *metadata.Snapshot) (out []*pb.RecoveryWish) {
 	return out
 }
 
-// drillFor returns the latest drill that measured a restore of the bucket, or else of any bucket.
+// drillForRestoreEstimate returns the latest drill that measured a restore of the bucket, or else of any bucket.
 // It returns nil if there is none.
 func drillFor(last []namedDrill, bucket string) (found *pb.RestoreDrill) {
 	for _, d := range last {

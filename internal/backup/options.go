@@ -25,7 +25,7 @@ type Options struct {
 	Self   ring.NodeID
 	Store  *storage.Store
 	Clock  *causal.Clock
-	State  *metadata.Manager
+	State  *metadata.Manager // cluster metadata
 	Log    *slog.Logger
 	FS     vfs.FS
 	Now    func() time.Time
@@ -33,8 +33,8 @@ type Options struct {
 	// Open opens the store at an archive address.
 	Open func(address string, o store.Options) (*store.Store, error)
 
-	Access   *auth.Manager
-	Budget   *budget.Budget
+	Access   *auth.Manager  // users and permissions
+	Budget   *budget.Budget // throttles background work under client load
 	Members  Members
 	Status   Status
 	Peers    Peers
@@ -57,7 +57,7 @@ type Members interface {
 	Name(ring.NodeID) string
 }
 
-// Status is the state of this node.
+// Status reports whether this node has finished starting, and whether its clock can be trusted.
 type Status interface {
 	// HasStartedServing is false until the node can coordinate writes.
 	HasStartedServing() bool
@@ -71,7 +71,7 @@ type Peers interface {
 	CallBulk(context.Context, ring.NodeID, *pb.PeerRequest) (*pb.PeerReply, error)
 }
 
-// Prober pings other nodes. Each ping carries an archive report in both directions.
+// Prober pings other nodes. Each ping and each reply carries its sender's archiving progress.
 type Prober interface {
 	// BroadcastBackupProgress pings all live members, so that they learn this node's archiving
 	// progress right away. It does nothing in a very large cluster.
@@ -86,10 +86,11 @@ type Replicas interface {
 
 // Rounds runs the watermark rounds, which advance the partitions' low watermarks.
 type Rounds interface {
-	// LedPartitions returns the partitions whose full backups this node writes.
+	// LedPartitions returns the partitions for which this node leads the watermark rounds. This
+	// node also writes their full backups.
 	LedPartitions() []antientropy.GroupPartition
-	// ExpediteRounds starts rounds soon. It is needed because a full backup requires a low
-	// watermark that is later than the time at which backups were enabled.
+	// ExpediteRounds starts the next watermark rounds early. It is needed because a full backup
+	// requires a low watermark that is later than the time at which backups were enabled.
 	ExpediteRounds()
 }
 

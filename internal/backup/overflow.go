@@ -39,11 +39,12 @@ func (a *Archiver) lastOverflowEnd() causal.HLC {
 	return a.overflowEnd
 }
 
-// replacesDiscardedSegments reports whether a log segment covers a period whose segments were
-// discarded in a spool overflow, possibly before a restart. This is only possible if the segment
-// was extended back in time, so that its changes are found by a database scan. The first segment
-// after a restart is always of that kind, so this function is also the place that loads the
-// persisted overflowEnd.
+// replacesDiscardedSegments reports whether a log segment covers a period whose original segments
+// were discarded because the spool was full. Only a segment whose start was moved back in time
+// (segment.NeedsScan) can do so.
+//
+// The overflow may have happened before a restart, so the function also loads a.overflowEnd from
+// disk. The first segment after a restart always needs a scan, and so triggers that load.
 func (a *Archiver) replacesDiscardedSegments(segment *storage.Segment) (bool, error) {
 	if !segment.NeedsScan() {
 		return false, nil

@@ -28,7 +28,7 @@ func (p *peerReports) record(id ring.NodeID, r *pb.ArchiveReport, now time.Time)
 	p.reports[id], p.lastContactTimes[id] = r, now
 }
 
-// recordContact records a message that carried no report.
+// recordContact notes the time of a peer's message that carried no archive report.
 func (p *peerReports) recordContact(id ring.NodeID, now time.Time) {
 	p.mu.Lock()
 	defer p.mu.Unlock()

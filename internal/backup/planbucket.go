@@ -28,12 +28,14 @@ type Planner struct {
 // Plan describes the restore of one bucket.
 type Plan struct {
 	// Bucket is the source bucket with its archived settings. It must not be modified.
-	Bucket  *pb.Bucket
+	Bucket *pb.Bucket
+	// Restore holds the parameters with which each owner runs the restore.
 	Restore *pb.Restore
 	// At is the restore time. If the archive cannot reproduce the state at At exactly,
 	// NextExactTime is the next time for which it can; otherwise it is 0.
 	At, NextExactTime causal.HLC
-	Cluster           string
+	// Cluster is the name of the source cluster.
+	Cluster string
 	// MissingParts names the parts of the archive that a partial restore lacks.
 	MissingParts []string
 	// Warnings holds notices for the operator, such as damage that does not make the restore
@@ -56,8 +58,8 @@ func (pl *Planner) Plan(ctx context.Context, req *pb.RestoreBucketRequest) (*Pla
 		})
 }
 
-// maxLiveLag is the threshold for guessing that a cluster is still running: its latest restorable
-// time must be more recent than this.
+// maxRunningClusterLag is used to guess whether an archived cluster is still running. The cluster counts as
+// running if its latest restorable time is less than this long ago.
 const maxLiveLag = 2 * idleUploadInterval
 
 // planWithHistory reads a cluster's archive, and calls plan with the History and the name of the
@@ -91,7 +93,7 @@ func planWithHistory[T any](
 	return out, cmp.Or(err, tooEarly)
 }
 
-// readRestorableHistory reads the history of a cluster that has archived at least one point in
+// readRestorableHistory is like history.Read, but fails if the cluster's archive has no restorable
 // time.
 func readRestorableHistory(ctx context.Context, s *store.Store, key archive.Key) (*history.History, error) {
 	h, err := history.Read(ctx, s, key)
@@ -224,7 +226,7 @@ func (pl *Planner) planAt(
 		}
 	}
 	if pl.o.State.Snapshot().CheckFeature(metadata.FeatureCheckedRestore) != nil {
-		p.Restore.SourceRestoredHlc = 0 // older members would drop the field
+		p.Restore.SourceRestoredHlc = 0 // members on older releases would drop this field
 	}
 	until, inexact, err := h.IsInexactAt(ctx, at)
 	if inexact {
@@ -235,8 +237,9 @@ func (pl *Planner) planAt(
 	return p, err
 }
 
-// warnIfSchemaMissing adds a warning if the archived metadata shows the bucket only after it was
-// dropped, which removes its schema.
+// warnIfSchemaMissing warns if the bucket's schema is not in the archive. Dropping a bucket removes
+// its schema from the cluster metadata, so this happens if the only archived metadata that lists
+// the bucket was written after the drop.
 func (p *Plan) warnIfSchemaMissing() {
 	if len(p.Bucket.GetSchema()) == 0 && causal.HLC(p.Bucket.GetSchemaChangedHlc()) > p.At {
 		p.Warnings = append(p.Warnings, fmt.Sprintf(
@@ -244,10 +247,10 @@ func (p *Plan) warnIfSchemaMissing() {
 	}
 }
 
-// bucketsAt returns the buckets that existed at a time by name, given the metadata that
-// readMetadata returned. Older versions of the metadata supply the buckets and settings that were
-// later replaced. They also list buckets that were dropped later, so a bucket is omitted if any
-// version shows it as dropped by that time.
+// bucketsAt returns the buckets that existed at the given time, keyed by name. versions holds
+// versions of the cluster metadata, newest first (see readMetadata). An older version supplies the
+// buckets and settings that a newer one has replaced. It may also list a bucket that was dropped
+// afterwards, so a bucket is omitted if any version shows it as dropped by the given time.
 func bucketsAt(versions []*metadata.Archived, at causal.HLC) map[string]*pb.Bucket {
 	out := make(map[string]*pb.Bucket)
 	for _, t := range versions {
@@ -310,8 +313,9 @@ func planSourceCut(ctx context.Context, h *history.History, r *pb.Restore, linea
 	if r.GetAllowPartial() {
 		return h.PlanPartialCut(ctx, b, causal.HLC(r.GetAtHlc()), causal.HLC(r.GetFromHlc()))
 	}
-	// This function runs again when the restore executes. By then r has all required information,
-	// and the metadata only enables an extra check, so tolerate missing or damaged metadata.
+	// The cluster metadata is needed here only to set b.SuccessorID, which enables an optional
+	// check. Tolerate missing or damaged metadata, because this function also runs when an already
+	// planned restore executes, and r holds everything else that the restore needs.
 	versions, _, err := readMetadata(ctx, h, causal.HLC(r.GetAtHlc()), false)
 	if err != nil && !errors.Is(err, store.ErrNotFound) && !errors.As(err, new(*archive.DamagedError)) {
 		return nil, err

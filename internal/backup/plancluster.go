@@ -104,10 +104,10 @@ func (p *ClusterPlan) markStartedBuckets(localRestores []metadata.RestoreRecord)
 	return !slices.ContainsFunc(p.Buckets, func(b BucketPlan) bool { return !b.Started })
 }
 
-// sourceFolder returns the folder of the cluster to restore. If none is named and the archive holds
-// this cluster and one other, it returns the other with guessed set. The caller may use a guessed
-// folder only to confirm a restore that has already started, because the other cluster's backups
-// can be long obsolete.
+// sourceFolder returns the archive folder of the cluster to restore. If the cluster argument is
+// empty and the archive holds this cluster and exactly one other, it returns the other cluster's
+// folder and sets guessed. That cluster's backups can be long obsolete, so the caller must not
+// start a restore from a guessed folder. It may only confirm restores that have already started.
 func (pl *Planner) sourceFolder(
 	ctx context.Context, st *store.Store, cluster string,
 ) (folder string, guessed bool, err error) {
@@ -154,8 +154,9 @@ func RestoreSatisfies(earlier, planned *pb.Restore) bool {
 		(!earlier.GetAllowPartial() || planned.GetAllowPartial())
 }
 
-// planBuckets fills in the time and the buckets of p, and returns the metadata of that time. If no
-// time is requested and a bucket lacks only its newest changes, all buckets get an earlier time.
+// planBuckets sets p.At and p.Buckets, and returns the archived cluster metadata for p.At. If no
+// time is requested (atMs is 0) and the archive lacks only the newest changes of some bucket, it
+// picks an earlier restore time for all buckets.
 func (pl *Planner) planBuckets(
 	ctx context.Context, h *history.History, p *ClusterPlan, atMs int64, partial bool,
 ) ([]*metadata.Archived, error) {
@@ -167,7 +168,7 @@ func (pl *Planner) planBuckets(
 		return nil, err
 	}
 	p.At, p.Cluster = first.At, first.Cluster
-	var reason string // why the time is not the latest
+	var reason string // warning that explains why p.At is before the latest restorable time
 	if atMs == 0 && p.At < h.Frontier && len(first.Warnings) > 0 {
 		reason = first.Warnings[len(first.Warnings)-1]
 	}
@@ -221,7 +222,9 @@ func bucketsToRestore(versions []*metadata.Archived, at causal.HLC) (names, warn
 	}
 	for _, name := range slices.Sorted(maps.Keys(all)) {
 		switch {
-		case all[name].GetInternal(): // restored items have no locks, so they need no records
+		case all[name].GetInternal():
+			// Skip the internal bucket of transaction records. Restored items hold no transaction
+			// locks, so nothing refers to those records.
 		case isDrillBucket(name):
 			warnings = append(warnings,
 				fmt.Sprintf("bucket %s is skipped because it was a drill's temporary bucket", name))
@@ -241,7 +244,9 @@ func bucketsToRestore(versions []*metadata.Archived, at causal.HLC) (names, warn
 // older release ran the restore, the recorded end time advances with each later change to the
 // bucket. The earliest end time therefore counts.
 func restoringAt(records []metadata.RestoreRecord, at causal.HLC) bool {
-	var begun, ended uint64 // start times of the last restore that had begun and of the last that had ended
+	// A restore is identified by its start time. As of the time at, begun is the latest restore
+	// that had started, and ended is the latest restore that had finished.
+	var begun, ended uint64
 	for _, r := range records {
 		if start := r.Restore.GetBegunHlc(); causal.HLC(start) <= at {
 			begun = max(begun, start)

@@ -32,13 +32,15 @@ const (
 	chunkTimeout = 30 * time.Second
 )
 
-// proxyTransfers is the registry of objects that proxies may currently read from this node.
+// proxyTransfers holds the objects that this node has asked peers (proxies) to upload on its
+// behalf. The proxies fetch the data with ReadObject requests.
 type proxyTransfers struct {
 	mu         sync.Mutex
 	numStarted uint64
 	objects    map[transferID]plaintextObject // one per pending UploadObject request
 }
 
+// transferID identifies one request to a peer (the proxy) to upload an object for this node.
 type transferID struct {
 	proxy  ring.NodeID
 	number uint64
@@ -119,7 +121,8 @@ func (u *Uploader) UploadObject(ctx context.Context, from ring.NodeID, req *pb.U
 	if !healthy {
 		return rpcerr.NotReady("node %s cannot upload to the archive either", u.o.Config.Name)
 	}
-	if string(req.GetArchiveId()) != u.expectedArchiveID() { // a healthy node has opened its archive
+	// This node has uploaded successfully, so expectedArchiveID is the ID of its own archive.
+	if string(req.GetArchiveId()) != u.expectedArchiveID() {
 		return rpcerr.NotReady("node %s cannot confirm that it uses the same archive as node %s",
 			u.o.Config.Name, u.o.Members.Name(from))
 	}
@@ -156,15 +159,15 @@ func proxiedObject(from ring.NodeID, req *pb.UploadObject) (plaintextObject, err
 	return o, nil
 }
 
-// remoteBlocks reads the blocks of an object from its sender, and caches the last chunk. It is not
-// safe for concurrent use.
+// remoteBlocks fetches an object's blocks from the node that asked this node to upload the object.
+// It caches the last chunk. It is not safe for concurrent use.
 type remoteBlocks struct {
 	ctx      context.Context
 	peers    Peers
 	sender   ring.NodeID
-	transfer uint64
+	transfer uint64 // number by which the sender identifies the object
 
-	start int64 // offset of chunk
+	start int64 // offset of chunk within the object's block data
 	chunk []byte
 }
 

@@ -145,5 +145,6 @@ func (w itemFilter) matches(i archive.Item) bool {
 		return true
 	}
 	k, err := storage.DecodeRangeKey(i.Bucket, i.Key)
-	return err != nil || bytes.HasPrefix(k.Partition, w.prefix) // the consumer reports a corrupt key
+	// An undecodable key matches, so that the consumer of the items reports the corruption.
+	return err != nil || bytes.HasPrefix(k.Partition, w.prefix)
 }

@@ -41,16 +41,17 @@ type restorer struct {
 
 const (
 	restorePollInterval = time.Second
-	// restoreStepInterval is the delay between two steps of a restore.
+	// activeRestorePollInterval replaces restorePollInterval as the polling delay while any bucket is
+	// being restored.
 	restoreStepInterval = 100 * time.Millisecond
-	// restoreWriters is the number of concurrent writers in a restore.
+	// numRestoreWriters is the number of concurrent writers in a restore.
 	restoreWriters = 2
 	// maxMergeBytes and maxMergeItems limit the size of a write batch.
 	maxMergeBytes, maxMergeItems = 4 << 20, 8192
 	// idleBatchFactor multiplies the batch limits while there is no client traffic. Large batches
 	// are faster, but would delay client requests.
 	idleBatchFactor = 8
-	// maxRestoreBackoff is the maximum delay before a failed step is retried.
+	// maxRestoreBackoff is the maximum delay before a failed phase of a restore is retried.
 	maxRestoreBackoff = time.Minute
 )
 
@@ -63,7 +64,7 @@ func (rs *restorer) run(ctx context.Context) {
 		}
 		rs.restores.reconcile(buckets)
 		for _, b := range buckets {
-			snap := rs.o.State.Snapshot() // the previous bucket may have taken hours
+			snap := rs.o.State.Snapshot() // reload, because restoring the previous bucket may have taken hours
 			current, ok := snap.BucketByID(b.ID)
 			if !ok || current.Restore == nil || bucketRestoreID(current) != bucketRestoreID(b) ||
 				rs.restores.progress(b).retryAt.After(rs.o.Now()) {
@@ -81,13 +82,16 @@ func (rs *restorer) run(ctx context.Context) {
 	}
 }
 
-// step advances the restore of a bucket. It does nothing during a rebalance, which changes
-// owners.
+// runNextPhase runs the next phase of a bucket's restore, if it is ready. The phases are: write
+// this node's items, verify and back up the replicas, and open the bucket to clients. It does
+// nothing during a rebalance, which changes owners.
 func (rs *restorer) step(ctx context.Context, snap *metadata.Snapshot, b *metadata.Bucket) error {
 	if snap.Epoch.Joint() {
 		return nil
 	}
-	if b.Restore.GetCanceled() { // the node that started the cancellation may have failed
+	// One member finishes a cancellation by dropping the bucket, in case the node that started the
+	// cancellation has failed.
+	if b.Restore.GetCanceled() {
 		if !rs.o.Members.IsFirstLiveMember() {
 			return nil
 		}
@@ -250,7 +254,8 @@ func (rs *restorer) sortAndWriteCut(
 	if err == nil {
 		err = w.flush()
 	}
-	return missing, cmp.Or(w.writers.Wait(), err) // a writer's error comes first: it canceled the sorter
+	// Prefer a writer's error. A failed writer cancels w.ctx, so err may be only that cancellation.
+	return missing, cmp.Or(w.writers.Wait(), err)
 }
 
 // bucketWriter writes restored items in key order.
@@ -282,8 +287,8 @@ func (w *bucketWriter) add(key []byte) error {
 		return err
 	}
 	// A restored version may be older than the replica's watermarks. The merge would then assume
-	// that the replica had seen and deleted the version, and would drop it. Setting the incoming
-	// state's Floor to those watermarks prevents that.
+	// that the replica had seen and deleted the version, and would drop it. Raising the incoming
+	// state's low watermark (Floor) to the replica's watermarks prevents that.
 	claim := w.rs.o.Store.WatermarksFor(w.b.Group, k.Token)
 	s.Floor = max(claim.LowWatermark, claim.GCThreshold)
 	w.merges = append(w.merges, storage.MergeRequest{
@@ -340,7 +345,9 @@ func restoredState(s causal.State, key []byte, at causal.HLC, b *metadata.Bucket
 		next.Dot, next.RequestID = RestoredVersionID(v.Dot, key, b.ID, begun)
 		next.Paxos = restoredPaxosMeta(v.Paxos, next.Dot)
 		if b.Policy == causal.Counter {
-			next.ExpiresAt = v.ExpiresAt // marks a delete, which cancels increments in the siblings
+			// In a counter bucket, ExpiresAt is not a TTL. It marks a delete, which cancels
+			// increments in the siblings, so copy it unchanged.
+			next.ExpiresAt = v.ExpiresAt
 		} else if v.ExpiresAt != 0 {
 			next.ExpiresAt = causal.MaxHLC
 			if v.ExpiresAt != causal.MaxHLC {
@@ -350,14 +357,17 @@ func restoredState(s causal.State, key []byte, at causal.HLC, b *metadata.Bucket
 		out = append(out, next)
 	}
 	if b.Policy == causal.AddWins {
-		sortDotsOnly(out) // the newest value must remain the visible one
+		// In an add-wins bucket, the order of the dots decides which value is visible. The new dots
+		// are hashes, so reassign them to preserve the versions' order.
+		sortDotsOnly(out)
 	}
 	slices.SortFunc(out, func(a, b causal.Version) int { return a.Dot.Compare(b.Dot) })
 	return causal.State{Versions: out}
 }
 
-// sortDotsOnly sorts the dots among the versions, and leaves all other fields in place. Sorting the
-// versions by dot afterwards therefore keeps their current order.
+// reassignDotsInOrder redistributes the versions' dots so that the first version gets the lowest
+// dot, the second version the next, and so on. All other fields stay in place. Sorting the versions
+// by dot afterwards therefore keeps their current order.
 func sortDotsOnly(versions []causal.Version) {
 	dots := make([]causal.Dot, len(versions))
 	for i := range versions {
@@ -392,6 +402,7 @@ func RestoredVersionID(old causal.Dot, key []byte, bucket uint64, begun causal.H
 	_ = binary.Write(hash, binary.BigEndian, []uint64{bucket, uint64(old.Actor), uint64(old.HLC)})
 	hash.Write(key)
 	sum := hash.Sum(nil)
-	id, _ := causal.NewRequestID(begun.Millis(), bytes.NewReader(sum[8:])) // sum has more bytes than it reads
+	// NewRequestID cannot fail here, because the hash supplies enough bytes.
+	id, _ := causal.NewRequestID(begun.Millis(), bytes.NewReader(sum[8:]))
 	return causal.Dot{Actor: causal.Actor(binary.BigEndian.Uint64(sum) | 1), HLC: begun}, id
 }

@@ -73,6 +73,8 @@ func (p *Plan) warnAboutTransactions(versions []*metadata.Archived) {
 	}
 }
 
+// warnOfPartialTransactions warns that the restore may include only some writes of a transaction,
+// unless the bucket cannot contain transactional writes.
 func (p *Plan) warnOfPartialTransactions(reason string) {
 	if p.mayHaveTransactions {
 		p.Warnings = append(p.Warnings, "transactions may be restored in part "+reason)

@@ -6,7 +6,8 @@ import (
 	"github.com/starling-db/starling/internal/metadata"
 )
 
-// maxMissingParts bounds the list of missing parts in a bucket's metadata.
+// maxMissingParts limits how many missing parts of the archive are listed in the metadata of a
+// bucket that was restored from an incomplete archive.
 const maxMissingParts = 10
 
 // missingParts returns the parts of the archive that any member lacked when it restored b.

@@ -23,14 +23,14 @@ func newRestoreTable() *restoreTable { return &restoreTable{states: make(map[res
 
 // restoreState is this node's progress in restoring one bucket.
 type restoreState struct {
-	epoch    uint64 // the epoch whose partitions were restored
-	restored bool
+	epoch    uint64 // ring epoch that determined which partitions this node restored
+	restored bool   // this node has written all items that it owns in that epoch
 	// verifiedAndBackedUp is set once anti-entropy and the full backup of the restored bucket have
 	// finished.
 	verifiedAndBackedUp bool
 	// numItemsWritten counts the items written so far.
 	numItemsWritten uint64
-	// problem is the error message of the last step, or "" if that step succeeded.
+	// problem is the error message of the last attempt to advance the restore, or "" on success.
 	problem string
 	// archiveIncomplete is set if the problem is that parts of the archive are missing or damaged.
 	archiveIncomplete bool
@@ -39,7 +39,8 @@ type restoreState struct {
 	backoff           time.Duration
 }
 
-// recordResult records the result of a step and schedules a retry after a failure.
+// recordResult records the result of an attempt to advance the restore, and schedules a retry after
+// a failure.
 func (r *restoreState) recordResult(err error, now time.Time) {
 	r.archiveIncomplete = errors.Is(err, history.ErrNotRestorable)
 	if err == nil {

@@ -169,10 +169,12 @@ func (a *Archiver) takeOverEndedProcesses(ctx context.Context) error {
 	for _, c := range todo {
 		widened, err := a.takeOverProcess(ctx, c)
 		if err != nil {
-			return err // the request will be repeated
+			return err // a later tick requests the takeover again
 		}
 		if widened {
-			c.until = c.until.Next() // also wait for the open segment
+			// Some of the process's writes will be in the log segment that is still open, so the
+			// takeover is complete only when that segment is uploaded too.
+			c.until = c.until.Next()
 		}
 		a.mu.Lock()
 		a.takeovers = append(slices.DeleteFunc(a.takeovers, func(o takeover) bool { return o.process == c.process }), c)
@@ -194,8 +196,10 @@ func (a *Archiver) requestTakeover(process uint64, from causal.HLC) {
 	}
 }
 
-// takeOverProcess spools the writes of one process from the retained segments. If those do not
-// reach back far enough, it widens the open segment to include the older writes and returns true.
+// takeOverProcess spools the writes that this node received from an ended server process. It reads
+// them from the finished log segments that this node still retains. If those start after c.from, it
+// also moves the start of the open segment back to c.from, so that this segment picks up the older
+// writes, and returns true.
 func (a *Archiver) takeOverProcess(ctx context.Context, c takeover) (widened bool, err error) {
 	segments := a.o.Store.SegmentLog().FinishedSegments()
 	if widened = c.from < a.spooledUntil && (len(segments) == 0 || segments[0].From > c.from); widened {

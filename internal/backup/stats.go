@@ -7,16 +7,16 @@ type Stats struct {
 	DataLossWindow time.Duration
 	SpoolBytes     uint64
 	Uploads        uint64
-	Failed         uint64
+	Failed         uint64 // failed attempts to open the archive or to upload
 	FullBackupAge  time.Duration
 
-	Unrestorable bool
+	Unrestorable bool // the last archive check found that the latest writes cannot be restored
 	CheckFailed  bool
 
 	DrillAge    time.Duration
 	DrillFailed bool
-	RPOMissed   int
-	RTOMissed   int
+	RPOMissed   int // number of buckets that miss their recovery point objective
+	RTOMissed   int // number of buckets that miss their recovery time objective
 }
 
 // Stats returns the backup metrics. All gauges are 0 while backups are disabled.

@@ -35,14 +35,15 @@ const (
 	minLogStallTimeout = 2 * time.Second
 	maxLogStallTimeout = 30 * time.Second
 	bulkStallTimeout   = time.Minute
-	// logOverdueAfter is how long the upload of a log object may take, even with progress, before a
-	// second route is tried. If that does not speed it up, the archive is probably slow for all
-	// nodes, and the limit is suspended for overdueCooldown.
+	// logHedgeDelay is how long the upload of a log object may take, even with progress, before a
+	// parallel attempt starts through another node. If that does not speed up the upload, the
+	// archive is probably slow for all nodes, and this time limit is suspended for
+	// logHedgeCooldown.
 	logOverdueAfter = 4 * time.Second
 	overdueCooldown = 30 * time.Second
-	// probeInterval is how often a node that depends on proxies retries a direct upload.
+	// directRetryInterval is how often a node that uploads through peers retries a direct upload.
 	probeInterval = 10 * time.Second
-	// maxProxies is how many proxies one upload tries before it pauses.
+	// maxProxies is how many peers one upload tries as proxies before it backs off.
 	maxProxies = 3
 	// readAheadBytes is the size of the reads from an object's blocks.
 	readAheadBytes = 256 << 10
@@ -59,7 +60,7 @@ var errStalled = errors.New("the archive did not respond")
 
 // plaintextObject is an archive object before encryption.
 type plaintextObject struct {
-	name       string // within the cluster's folder
+	name       string // object name, relative to the cluster's folder
 	header     []byte
 	blockSizes []int       // size of each block
 	blocks     io.ReaderAt // may be nil if there are no blocks
@@ -96,8 +97,8 @@ type uploadRouting struct {
 	// directStalledAt is when a proxy last finished uploading a log object while the direct upload
 	// was still running.
 	directStalledAt time.Time
-	// hedgeIneffectiveAt is when an upload last took longer than logOverdueAfter even though it was
-	// allowed to try a second route.
+	// hedgeIneffectiveAt is when hedging last failed to help: an upload took longer than
+	// logHedgeDelay even though a parallel attempt through another node was allowed.
 	hedgeIneffectiveAt time.Time
 	// lastProxy is the proxy that was last used. The search for proxies starts there, or after it
 	// if skipLastProxy is set because that proxy did not succeed.
@@ -105,6 +106,7 @@ type uploadRouting struct {
 	skipLastProxy bool
 }
 
+// withLock calls change while holding r.mu.
 func (r *uploadRouting) update(change func()) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -119,7 +121,8 @@ func (r *uploadRouting) stallTimeout() time.Duration {
 	return min(max(minLogStallTimeout, 2*r.latency), maxLogStallTimeout)
 }
 
-// putLog uploads a log object, and updates the node's routing state.
+// putLog uploads a log object, directly or through a proxy. It records the latency and outcome in
+// u.routing, to guide later uploads.
 func (u *Uploader) putLog(ctx context.Context, o plaintextObject) hedgeResult {
 	r := &u.routing
 	h := requestHedger{stallTimeout: r.stallTimeout()}
@@ -156,7 +159,9 @@ func (u *Uploader) putHedged(ctx context.Context, upload objectUpload, h request
 	ctx, cancel := context.WithTimeout(ctx,
 		baseRequestTimeout+time.Duration(upload.object.blockBytes()/minBytesPerSecond)*time.Second)
 	defer cancel()
-	if h.stallTimeout < bulkStallTimeout { // the recovery point depends on this object
+	// Log objects and cluster metadata have short stall timeouts, because delaying them widens the
+	// data loss window. Make their store requests fail quickly too.
+	if h.stallTimeout < bulkStallTimeout {
 		ctx = store.WithFailFast(ctx)
 	}
 	h.self = u.o.Self
@@ -174,7 +179,7 @@ func (u *Uploader) putHedged(ctx context.Context, upload objectUpload, h request
 type objectUpload struct {
 	u      *Uploader
 	object plaintextObject
-	isLog  bool // if a log upload stalls, this node stops acting as a proxy
+	isLog  bool // the object is a log object; if it stalls, this node stops uploading for peers
 }
 
 func (up objectUpload) routes() []ring.NodeID { return up.u.routes() }
@@ -201,7 +206,8 @@ func (u *Uploader) routes() []ring.NodeID {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	if r.lastProxy.IsZero() {
-		r.lastProxy = u.o.Self // so that different nodes prefer different proxies
+		// Start the search at this node's own ID, so that different nodes prefer different proxies.
+		r.lastProxy = u.o.Self
 	}
 	at, found := slices.BinarySearchFunc(candidates, r.lastProxy, ring.NodeID.Compare)
 	if found && r.skipLastProxy {
@@ -235,7 +241,7 @@ func (u *Uploader) proxies() (ids []ring.NodeID) {
 	return ids
 }
 
-// checkRoutable returns an error if this node has neither a proxy nor access to the archive.
+// checkCanUpload returns an error if this node has neither a proxy nor access to the archive.
 func (u *Uploader) checkRoutable(ctx context.Context) error {
 	if len(u.proxies()) > 0 {
 		return nil

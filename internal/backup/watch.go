@@ -40,10 +40,10 @@ type Feed struct {
 type Watch struct {
 	feed *Feed
 	itemFilter
-	emit       func([]*pb.RangeItem) error
-	emitSem    chan struct{} // held while emit runs
-	checkpoint causal.HLC
-	sources    map[ring.NodeID]*watchSource
+	emit       func([]*pb.RangeItem) error  // delivers changed items to the client
+	emitSem    chan struct{}                // held while emit runs
+	checkpoint causal.HLC                   // all changes up to this time have been emitted
+	sources    map[ring.NodeID]*watchSource // read position in each node's changes
 	// departureEpochs maps each departed node that addDepartedSources has handled to the epoch of
 	// its departure.
 	departureEpochs map[ring.NodeID]uint64

@@ -57,9 +57,9 @@ func (l *progressLedger) findPartialPartition(
 	reports map[ring.NodeID]*pb.ArchiveReport, alive func(ring.NodeID) bool, now time.Time,
 ) (hidden, via ring.NodeID, found bool) {
 	for _, s := range l.peerSightings(alive) {
-		// If a member is really down, all nodes stop listing it at about the same time. The
-		// exception is a peer that started recently and is still in its own grace period, so ignore
-		// that peer.
+		// If a member is really down, all nodes drop it from their log headers at about the same
+		// time. The exception is a peer that started recently: it waits failureGracePeriod for the
+		// member's first report, and lists the member meanwhile. Ignore such a peer.
 		if s.at.Sub(l.members[s.reporter].firstReportAt) <= failureGracePeriod+silenceTimeout {
 			continue
 		}
@@ -103,8 +103,8 @@ func (l *progressLedger) stoppedWaitingAt(m *memberProgress) (at time.Time, stop
 // peerSighting records that a peer's log header still lists a member that this node considers
 // failed.
 type peerSighting struct {
-	node, reporter ring.NodeID
-	at             time.Time // end time of the peer's log object
+	node, reporter ring.NodeID // the seemingly failed member, and the peer that lists it
+	at             time.Time   // end time of the peer's log object
 }
 
 // peerSightings returns the members that this node considers failed but that a live peer's latest

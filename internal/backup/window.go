@@ -14,7 +14,8 @@ import (
 )
 
 const (
-	// windowArchiveTimeout is how long OpenUndoWindow waits for the end of a window to be archived.
+	// windowArchiveTimeout is how long OpenUndoWindow waits until all writes of the period to undo
+	// are archived.
 	windowArchiveTimeout = 30 * time.Second
 	// windowPollInterval is how often OpenUndoWindow checks the archive's progress while it waits.
 	windowPollInterval = 100 * time.Millisecond
@@ -38,7 +39,7 @@ type UndoWindow struct {
 	// bucket is linearizable and the cluster has used transactions.
 	Records *history.Cut
 
-	cancel context.CancelFunc // cancels the context with which the cuts read
+	cancel context.CancelFunc // aborts the archive reads of all the cuts above
 }
 
 // Close aborts all reads of the window's archived views. It may be called more than once.
@@ -77,6 +78,8 @@ func (pl *Planner) OpenUndoWindow(ctx context.Context, b *metadata.Bucket, from,
 	return w, nil
 }
 
+// planWindowCuts waits for the undo's period to be archived, and then sets the archived views of
+// the bucket in w (Start, End and so on). archiveStart is when backups were enabled.
 func (pl *Planner) findCuts(ctx context.Context, w *UndoWindow, b *metadata.Bucket, archiveStart causal.HLC) error {
 	end := boundaryAfter(w.To.Millis())
 	awaited := end
@@ -134,7 +137,8 @@ func exactCut(
 // given time. Restored items are not in the log, so the archived state at an earlier time would
 // lack them.
 func checkNotRestoredSince(ctx context.Context, h *history.History, b *metadata.Bucket, at causal.HLC) error {
-	if b.RestoreStartedAt() == 0 || causal.HLC(b.Proto().GetAlteredHlc()) <= at { // ending a restore alters the bucket
+	// Finishing a restore updates the bucket's AlteredHlc, so the restore ended no later than that.
+	if b.RestoreStartedAt() == 0 || causal.HLC(b.Proto().GetAlteredHlc()) <= at {
 		return nil
 	}
 	names, err := h.MetadataNames(ctx, at)

@@ -41,6 +41,8 @@ func ForEachChange(
 	return nil
 }
 
+// visitChanges calls visit for the bucket's items in the log object o. It skips the segments that
+// end at or before since.
 func visitChanges(
 	ctx context.Context, o *archive.Object, bucket uint64, since causal.HLC, visit func(archive.Item) error,
 ) error {
@@ -87,7 +89,7 @@ func logsSince(ctx context.Context, s *store.Store, node [16]byte, since causal.
 				names = append(names, n)
 			}
 		}
-		after = process + "0" // "0" follows "/", so this skips the process's folder
+		after = process + "0" // "0" sorts right after "/", so the next listing skips this folder
 	}
 }
 

@@ -20,7 +20,8 @@ func ListClusterFolders(ctx context.Context, s *store.Store) (folders []string, 
 		if folder == "" {
 			break
 		}
-		if after = folder + "0"; store.IsClusterFolder(folder) { // "0" follows "/"
+		// "0" sorts right after "/", so the next listing skips the rest of this folder.
+		if after = folder + "0"; store.IsClusterFolder(folder) {
 			folders = append(folders, folder)
 		}
 	}
@@ -40,6 +41,8 @@ func nextFolder(ctx context.Context, s *store.Store, after string) (string, erro
 	return "", nil
 }
 
+// clusterFoldersFromVersions finds cluster folders by listing all object versions in a versioned
+// store, including those of deleted objects.
 func hiddenClusters(ctx context.Context, s *store.Store) (folders []string, err error) {
 	for v, err := range s.Versions.List(ctx, "") {
 		if cannotListVersions(err) {

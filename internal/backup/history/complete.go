@@ -254,8 +254,8 @@ func (c *Cut) Damaged() (out []error) {
 
 // useDamagedBackups falls back to damaged full backups for the token ranges (leaves; see
 // archive.NumLeaves) that have no intact one. Most blocks of a damaged backup may still be
-// readable. The watermarks are unchanged, so the log can still supply newer versions of the items
-// in unreadable blocks.
+// readable. It does not raise watermarkByLeaf, so the restore still replays the whole log for these
+// ranges, which can supply items from the unreadable blocks.
 func (b *backupSet) useDamagedBackups() {
 	for _, p := range b.damagedRanges {
 		b.ranges = append(b.ranges, p)

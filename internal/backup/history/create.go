@@ -24,7 +24,9 @@ func CheckExistingMatches(
 	ctx context.Context, s *store.Store, k archive.Key, name string, payload []byte, sizes []int,
 ) error {
 	current := *s
-	current.Versions = nil // a match in an older version does not count, because it will expire
+	// Read only the object's current version. In a versioned store, a match in an older version
+	// does not count, because older versions expire.
+	current.Versions = nil
 	existing, err := Open(ctx, &current, k, name)
 	switch {
 	case err != nil && !isDamaged(err):

@@ -32,8 +32,10 @@ type Bucket struct {
 	// SuccessorID, if not 0, is the ID that the bucket would get if it were dropped and created
 	// again under the same name. Reading the Cut fails if the log shows that such a bucket already
 	// existed at the restore time.
-	SuccessorID       uint64
-	successorCheckEnd causal.HLC // bucketItems looks for writes to SuccessorID up to this time
+	SuccessorID uint64
+	// successorCheckEnd is the restore time if the log must be checked for writes to SuccessorID,
+	// and 0 otherwise. See bucketItems.
+	successorCheckEnd causal.HLC
 	// Linearizable is set for a linearizable bucket. A Cut of such a bucket omits Paxos proposals
 	// that were rejected later.
 	Linearizable bool
@@ -47,12 +49,13 @@ type Cut struct {
 	// at is the time of the snapshot.
 	at                 causal.HLC
 	backups            *backupSet
-	minBackupWatermark causal.HLC // lowest watermark in backups
-	// logStart is when backups were enabled. lacksFullBackup is set if the bucket has older or
-	// restored items that are in no usable full backup.
-	logStart        causal.HLC
+	minBackupWatermark causal.HLC // lowest low watermark of the full backups; log replay starts here
+	// logStart is when backups were enabled.
+	logStart causal.HLC
+	// lacksFullBackup is set if a required full backup is unavailable. One is required for the
+	// items that are not in the log: those written before logStart or by an earlier restore.
 	lacksFullBackup bool
-	allowGaps       bool
+	allowGaps       bool // tolerate missing and damaged objects; see PlanPartialCut
 	logOnly         bool // the cut reads no full backups; see PlanLogOnlyCut
 	damage          damageList
 	// hasLaterTransaction is set by ForEachItem if an item may include a transaction's write from
@@ -60,9 +63,10 @@ type Cut struct {
 	hasLaterTransaction bool
 }
 
-// PlanCut plans the restore of a bucket to a boundary. logStart is when backups were enabled. The
-// error matches ErrNotRestorable if the archive does not cover that time, and is an
-// *IncompleteError if parts of the archive are missing or damaged.
+// PlanCut plans the restore of a bucket to the time at, which must be a segment boundary (the end
+// of a second). logStart is when backups were enabled. The error matches ErrNotRestorable if the
+// archive does not cover that time, and is an *IncompleteError if parts of the archive are missing
+// or damaged.
 func (h *History) PlanCut(ctx context.Context, b Bucket, at, logStart causal.HLC) (*Cut, error) {
 	c, err := h.planCut(ctx, b, at, logStart, false)
 	if err != nil {
@@ -88,10 +92,13 @@ func (c *Cut) ForBucket(ctx context.Context, b Bucket) (*Cut, error) {
 // proposal by a later state of the item (see rejectionFilter.emitReplacements).
 func (c *Cut) MayHaveLaterTransaction() bool { return c.hasLaterTransaction }
 
-// ForEachItem calls visit concurrently with item keys (see archive.Item) and partial item states.
-// The caller combines the states of each key with a Merger. A state with a nonzero Floor carries no
-// new versions, only the Touched times of existing ones. If ForEachItem returns an error, the items
-// are incomplete. ReadWithFallback recovers from damaged objects.
+// ForEachItem calls visit concurrently with the key (see archive.Item) and state of each archived
+// item. A key can occur several times, for example in a full backup and in the log, so the caller
+// combines its states with a Merger. A nonzero Floor (low watermark) marks a state that only
+// updates the TTL of existing versions (see causal.Version.Touched).
+//
+// If ForEachItem returns an error, the items are incomplete. ReadWithFallback recovers from damaged
+// objects.
 func (c *Cut) ForEachItem(ctx context.Context, visit func(key []byte, s causal.State) error) error {
 	if !c.bucket.Linearizable {
 		return c.read(ctx, visit, visit)
@@ -156,7 +163,7 @@ func (c *Cut) readLogObject(ctx context.Context, n archive.Name, visit func([]by
 					// its dot, so the ballot is checked too.
 					versions = append(versions, v)
 				case v.Touched > watermarks[leaf]:
-					v.Value = nil // the full backup has the value
+					v.Value = nil // only the TTL changed since the full backup, which has the value
 					touched = append(touched, v)
 				}
 			}
@@ -315,7 +322,7 @@ func (h *History) IsInexactAt(ctx context.Context, at causal.HLC) (until causal.
 		}
 		log, _, err := h.openLog(ctx, n)
 		if isDamaged(err) {
-			continue // the restore refuses or replaces the object
+			continue // reading the Cut later reports the damage or uses other objects
 		} else if err != nil {
 			return 0, false, err
 		}

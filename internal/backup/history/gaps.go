@@ -31,7 +31,7 @@ type Gap struct {
 	Description string
 	// Span is the period whose changes may be missing.
 	Span archive.Span
-	// AtLogTail is set if the archive has no later readable log object of the node.
+	// AtLogTail is set if the gap is at the end of a node's log: no readable object follows it.
 	AtLogTail bool
 	// LogResumes is set if no object number is missing, and the log resumes at Span.End. Such a gap
 	// can also mean that backups were disabled until Span.End.
@@ -79,11 +79,13 @@ type nodeLog struct {
 // process wrote.
 type processRange struct{ first, last int }
 
-// logHole is a break in a node's log before the object at nextIndex. prevIndex is the index of the
-// preceding object, or -1. firstMissing and lastMissing delimit the missing object numbers; if none
-// is missing, firstMissing is greater than lastMissing.
+// logHole is a break in the sequence numbers or time ranges of a node's log objects.
 type logHole struct {
-	prevIndex, nextIndex      int
+	// prevIndex and nextIndex are the indexes in nodeLog.names of the objects before and after the
+	// hole. prevIndex is -1 if no object precedes it.
+	prevIndex, nextIndex int
+	// firstMissing and lastMissing delimit the missing sequence numbers. If only a time range is
+	// missing, firstMissing is greater than lastMissing.
 	firstMissing, lastMissing uint64
 }
 
@@ -98,6 +100,8 @@ func splitLogs(names []archive.Name) (out []nodeLog) {
 	return out
 }
 
+// findHoles fills in l.processes, and records in l.holes where the node's log objects skip a
+// sequence number or a period of time.
 func (l *nodeLog) findHoles() {
 	runByProcess := make(map[uint64]int)
 	for i, n := range l.names {
@@ -117,7 +121,8 @@ func (l *nodeLog) findHoles() {
 		}
 		l.processes[r].last = i
 	}
-	// After a disk rollback, the logs of two processes overlap.
+	// Order the processes by the start of their logs. That can differ from the order of l.names (by
+	// end time), because the logs of two processes overlap after a disk rollback.
 	slices.SortStableFunc(l.processes, func(a, b processRange) int {
 		return cmp.Or(cmp.Compare(l.names[a.first].From, l.names[b.first].From), cmp.Compare(a.last, b.last))
 	})
@@ -180,6 +185,7 @@ func (h *History) findNodeLog(node [16]byte) *nodeLog {
 	return &h.nodeLogs[i]
 }
 
+// holeGaps returns a Gap for each break in a node's log (see logHole) that may hide changes.
 func (h *History) holeGaps(l *nodeLog) (out []Gap) {
 	for _, x := range l.holes {
 		next := l.names[x.nextIndex]
@@ -264,11 +270,14 @@ func (h *History) peerReportGaps(l *nodeLog) (out []Gap) {
 func (h *History) maxReportedTimeBeyond(l *nodeLog) causal.HLC {
 	end := l.end()
 	if header := h.sampledHeaders[l.names[len(l.names)-1]]; header != nil {
-		end = max(end, header.ArchivedUntil) // a starting process reports that it has written nothing yet
+		// A process that has just started has no writes to archive, so it can report progress
+		// beyond the end of its last object. That does not mean that an object is missing.
+		end = max(end, header.ArchivedUntil)
 	}
 	return h.maxReportedTimeWithin(l.node, end, causal.MaxHLC)
 }
 
+// damageGaps returns a Gap for each object in a node's log that is known to be damaged.
 func (h *History) damageGaps(l *nodeLog) (out []Gap) {
 	if len(h.damaged) == 0 {
 		return nil
@@ -297,7 +306,9 @@ func (h *History) lastReadable(l *nodeLog, i int) int {
 // are archived late, so they can be in one of the lost objects.
 func (h *History) completeUntil(l *nodeLog, i int) causal.HLC {
 	if i >= 0 && !h.completeLogSpans.Overlaps(archive.Span{From: l.names[i].End, End: l.names[i].End.Next()}) {
-		return l.names[i].End // prune and copy account for later objects that hold earlier writes
+		// The log after object i was deliberately pruned or not copied. Both operations keep any
+		// later object that holds writes from a retained period, so no earlier write is lost.
+		return l.names[i].End
 	}
 	if i = h.lastReadable(l, i); i < 0 {
 		return h.joinedAfter(l.node)
@@ -318,7 +329,7 @@ func (h *History) completeUntil(l *nodeLog, i int) causal.HLC {
 // joinPropagationDelay is how long it may take until all log headers list a new member.
 const joinPropagationDelay = 5 * time.Second
 
-// joinedAfter returns a time before which a node was not a member, according to the sampled
+// joinTimeLowerBound returns a time before which a node was not a member, according to the sampled
 // headers.
 func (h *History) joinedAfter(node [16]byte) (after causal.HLC) {
 	firstListed := causal.MaxHLC
@@ -336,10 +347,12 @@ func (h *History) joinedAfter(node [16]byte) (after causal.HLC) {
 		firstListed = min(firstListed, archive.BoundaryBefore(first.Next().Time().Add(joinPropagationDelay)))
 	}
 	for n, header := range h.sampledHeaders {
-		// The node was not yet a member at n if n's header lists all members and omits the node. A
-		// truncated member list proves nothing, but n also counts if the log between n and
-		// firstListed was pruned. That is safe because pruning keeps an object of every node that
-		// was a member during a retained time range.
+		// Advance the result to the start of log object n if the node had not joined by then. That
+		// requires n to end before any header lists the node, and one of two kinds of evidence.
+		//
+		// Either n's header has a full (not truncated) member list that omits the node, or part of
+		// the log between n and firstListed was pruned. The latter is safe because pruning keeps an
+		// object of every node that was a member during a retained time range.
 		if n.End < firstListed &&
 			(header.OmitsMember(node) || !h.completeLogSpans.Contains(archive.Span{From: n.End, End: firstListed})) {
 			after = max(after, n.From)
@@ -352,6 +365,8 @@ func (h *History) joinedAfter(node [16]byte) (after causal.HLC) {
 // metadata and its upload. A second node uploads it if the first has not done so after 30 s.
 const maxMetadataUploadDelay = time.Minute
 
+// metadataGaps returns a Gap for each version of the cluster metadata that a log header refers to
+// but that is not in the archive.
 func (h *History) metadataGaps() (out []Gap) {
 	present := make(map[uint64]bool)
 	for _, n := range h.metadata {

@@ -33,6 +33,7 @@ func (c *headerCache) recordingView(s *store.Store) *store.Store {
 	return s.WithBackend(headerRecorder{s.Backend, c})
 }
 
+// headerRecorder is a store.Backend that copies the bytes of each read into the cache.
 type headerRecorder struct {
 	store.Backend
 	cache *headerCache
@@ -56,6 +57,7 @@ func (c *headerCache) replayingView(s *store.Store) *store.Store {
 	return s.WithBackend(headerReplayer{s.Backend, c})
 }
 
+// headerReplayer is a store.Backend that serves a read from the cache if the bytes are there.
 type headerReplayer struct {
 	store.Backend
 	cache *headerCache

@@ -34,15 +34,18 @@ type History struct {
 	completeLogSpans archive.Spans // time ranges whose log is complete
 
 	nodeLogs    []nodeLog    // the log objects in logs, grouped by node
-	processEnds []causal.HLC // where the log of each process ends, sorted
-	downtimes   []downtime
+	processEnds []causal.HLC // end time of each server process's log, in ascending order
+	downtimes   []downtime   // periods before restarts in which a node seems to have uploaded nothing
 	// sampledHeaders holds the headers that sampleHeaders has read, each with only its first
 	// segments (see openingSegments).
 	sampledHeaders map[archive.Name]*archive.LogHeader
 	headerCache    *headerCache
-	evidence       *headerEvidence
-	damaged        map[archive.Name]error // also holds log objects that were deleted after the listing
-	// lateObjects holds the log objects that were written after the listing.
+	evidence       *headerEvidence // facts from log headers that reveal missing objects
+	// damaged holds the read error of each object that is corrupt, or is a log object that was
+	// deleted after the archive was listed.
+	damaged map[archive.Name]error
+	// logsAfterListing holds the log objects that the first listing of the archive missed because
+	// they were written later. See relistLaggingLogs.
 	lateObjects map[archive.Name]bool
 	// coverageGaps is empty unless a coverage note is damaged. These notes record which parts of
 	// the log are complete (see archive.CoveragePrefix), so damage results in one gap that spans

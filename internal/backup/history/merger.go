@@ -9,13 +9,14 @@ import (
 // Merger combines the partial states of one item that Cut.ForEachItem yields, in any order. The
 // zero value is ready to use.
 //
-// The log can hold a touch (an update of Version.Touched) of a version that is older than the full
-// backup. If the backup lacks that version, a later write superseded it. That write may have been a
-// delete whose tombstone is already purged, so merging the touch as a version could resurrect the
-// item. The Merger therefore applies touches only to versions that exist in the merged state.
+// A touch changes a version's TTL without creating a new version (see causal.Version.Touched). The
+// log can hold a touch of a version that is older than the full backup. If the backup lacks that
+// version, a later write superseded it. That write may have been a delete whose tombstone is
+// already purged, so merging the touch as a version could resurrect the item. The Merger therefore
+// applies touches only to versions that exist in the merged state.
 type Merger struct {
 	state   causal.State
-	touches []causal.Version
+	touches []causal.Version // TTL updates, which Take applies to state
 }
 
 // Add merges a partial state. The Merger retains references to its values.

@@ -40,8 +40,8 @@ func Open(ctx context.Context, s *store.Store, k archive.Key, name string) (*arc
 	return o, err
 }
 
-// openFirstIntact opens the first version with an intact header. If there is none, it returns
-// cause.
+// openFirstIntact tries the stored versions of an object in order, and opens the first whose header
+// is intact. If there is none, it returns cause, the error from opening the current version.
 func openFirstIntact(
 	k archive.Key, name string, versions func() ([]archive.ReadFunc, error), cause error,
 ) (*archive.Object, error) {
@@ -59,7 +59,8 @@ func openFirstIntact(
 
 func isDamaged(err error) bool { return errors.As(err, new(*archive.DamagedError)) }
 
-// cannotListVersions reports whether err means that this caller cannot list versions at all.
+// cannotListVersions reports whether err means that object versions cannot be listed at all, for
+// example because the store does not support it or the credentials do not permit it.
 func cannotListVersions(err error) bool {
 	return errors.Is(err, errors.ErrUnsupported) || errors.Is(err, store.ErrDenied) || errors.Is(err, store.ErrNotFound)
 }
@@ -78,9 +79,9 @@ func listVersions(ctx context.Context, s *store.Store, name string) (found []sto
 	return found, nil
 }
 
-// readVersion returns the reader of a version. The reader yields no bytes if the version has
-// expired since it was listed, or if the version is not current and the caller lacks the separate
-// permission to read versions.
+// readVersion returns a function that reads one version of an object in a versioned store. The
+// function yields no bytes if the version has expired since it was listed, or if the version is not
+// current and the credentials lack the separate permission to read old versions.
 func readVersion(ctx context.Context, s *store.Store, v store.Version) archive.ReadFunc {
 	return func(from, size int64) (io.ReadCloser, error) {
 		r, err := s.Versions.Read(ctx, v.Name, v.ID, from, size)
@@ -124,8 +125,8 @@ func CheckKey(ctx context.Context, s *store.Store, k archive.Key) error {
 	return err
 }
 
-// ReadArchiveID is CheckKey that also returns the archive's ID, which is the random salt of its
-// marker object.
+// ReadArchiveID is like CheckKey, but also returns the archive's ID. The ID is the random salt of
+// the marker, the object that is written when the archive is created.
 func ReadArchiveID(ctx context.Context, s *store.Store, k archive.Key) (id string, err error) {
 	marker, err := Open(ctx, s, k, archive.MarkerName)
 	if errors.Is(err, archive.ErrDecrypt) {

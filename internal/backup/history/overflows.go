@@ -27,7 +27,8 @@ func (c *headerEvidence) recordOverflows(n archive.Name, header archive.LogHeade
 	}
 }
 
-// overflowGaps returns a gap for each known overflow. The caller holds c.mu.
+// overflowGaps returns a gap for each known period in which a node's spool was full. The caller
+// holds c.mu.
 func (c *headerEvidence) overflowGaps() (out []Gap) {
 	for o := range c.overflows {
 		description := fmt.Sprintf("log/%x: the node's spool overflowed, so its log may lack some changes", o.node)
@@ -36,9 +37,10 @@ func (c *headerEvidence) overflowGaps() (out []Gap) {
 	return out
 }
 
-// mayHoldOverflow reports whether the object at index i can contain an overflow segment (see
-// archive.OverflowProcess). Writers ensure that such an object is the first of its process, or does
-// not start at the time where the previous object ends.
+// mayHoldOverflow reports, from object names alone, whether the log object at index i may record a
+// period in which the node's spool was full (see archive.OverflowProcess). The uploading node makes
+// such an object recognizable: it is the first of its server process, or its start time differs
+// from the previous object's end time.
 func (l *nodeLog) mayHoldOverflow(i int) bool {
 	return i == 0 || l.names[i].Process != l.names[i-1].Process || l.names[i].From != l.names[i-1].End
 }

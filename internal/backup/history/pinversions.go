@@ -12,9 +12,10 @@ import (
 	"github.com/starling-db/starling/internal/backup/store"
 )
 
-// PinVersions returns a view of s in which the given versions are the current ones. If a name
-// occurs twice, the later version wins. Exposing pruned objects is safe, because the view then
-// looks like an archive whose pruning was interrupted.
+// PinVersions returns a view of the versioned store s that lists and reads the given object
+// versions as if they were current, even if the objects were deleted. If a name occurs twice, the
+// later entry wins. Exposing pruned objects is safe, because the view then looks like an archive
+// whose pruning was interrupted.
 func PinVersions(s *store.Store, versions []store.Version) *store.Store {
 	r := pinnedView{Backend: s.Backend, versions: s.Versions, pinned: make(map[string]store.Version)}
 	for _, v := range versions {
@@ -24,6 +25,8 @@ func PinVersions(s *store.Store, versions []store.Version) *store.Store {
 	return s.WithBackend(r)
 }
 
+// pinnedView is a store.Backend that serves a fixed (pinned) version of some objects instead of the
+// current version.
 type pinnedView struct {
 	store.Backend
 	versions store.Versions

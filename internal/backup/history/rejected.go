@@ -34,12 +34,14 @@ type rejectionFilter struct {
 	items map[string]*contestedItem // by item key
 }
 
-// contestedItem tracks a linearizable item for which a write was requested before the restore time
-// and is listed as refused in the log after that time.
+// itemRejections tracks a linearizable item with writes that were requested before the restore
+// time, and that the log after that time lists as rejected.
 type contestedItem struct {
-	// refusedBallots maps each refused request id to the highest ballot of a state that lists it.
+	// rejectionBallots maps the request ID of each rejected write to the highest Paxos ballot of an
+	// item state that lists the write as rejected.
 	refusedBallots map[causal.RequestID]causal.Ballot
-	// firstRejectingState is the oldest state after the restore time that lists a refused request.
+	// firstRejectingState is the item's oldest state after the restore time that lists one of these
+	// writes as rejected.
 	firstRejectingState causal.State
 	// newestRejected is the newest rejected proposal up to the restore time. newestSurviving is the
 	// newest state up to that time that was not rejected.
@@ -49,6 +51,7 @@ type contestedItem struct {
 	inFullBackup bool
 }
 
+// lookaheadEnd returns the time up to which a restore to at searches the log for rejected writes.
 func lookaheadEnd(at causal.HLC) causal.HLC {
 	return archive.BoundaryBefore(at.Next().Time().Add(rejectionLookahead))
 }
@@ -117,7 +120,10 @@ func (r *rejectionFilter) add(key []byte, s causal.State, at causal.HLC) {
 	defer r.mu.Unlock()
 	for _, id := range s.Versions[0].Paxos.RejectedIDs {
 		if id.Millis() > at.Millis() {
-			break // the ids ascend, and a version is never older than its request id
+			// The IDs are sorted by time, so all remaining requests were issued after the restore
+			// time. A version is never older than its request, so the snapshot has none of their
+			// writes.
+			break
 		}
 		item := r.items[string(key)]
 		if item == nil {
@@ -178,9 +184,10 @@ func (r *rejectionFilter) emitReplacements(visit func([]byte, causal.State) erro
 	return nil
 }
 
-// mayEmitLaterTransaction reports whether emitReplacements may emit a transaction's write from
-// after the restore time. A state from after that time counts if a transaction wrote it. It also
-// counts if it follows other new writes, because those may have come from a transaction.
+// mayEmitLaterTransaction reports whether emitReplacements may add a transaction's write from after
+// the restore time to the snapshot. That is the case if a replacement state is newer than the
+// restore time and a transaction wrote it. It is also the case if such a state overwrote writes
+// that the rejected proposal's causal history lacks, because a transaction may have made those.
 func (r *rejectionFilter) mayEmitLaterTransaction(at causal.HLC) bool {
 	for _, item := range r.items {
 		later := item.firstRejectingState
@@ -209,7 +216,9 @@ func (c *contestedItem) lacksPredecessor() bool {
 	}
 	return slices.ContainsFunc(c.newestRejected.Versions[0].Past.Replaced(), func(id causal.RequestID) bool {
 		if l := c.newestSurviving.Lock(); l != nil && l.Attempt == id {
-			return false // the lock holds this write, and the cut has its commit
+			// This transaction's write is not missing. It is pending in the surviving state's lock,
+			// and the snapshot includes the commit, so the restore will apply it.
+			return false
 		}
 		return c.refusedBallots[id].IsZero() && id != survivor.RequestID && !survivor.Past.HasRequestID(id)
 	})

@@ -24,9 +24,10 @@ import (
 // uploads whole segments, so the report must refer to an earlier process. The log of that earlier
 // process must therefore reach the reported time.
 //
-// In older releases, peer reports also include the progress of a starting process that has not
-// uploaded anything yet. The rule therefore applies only if neither the peer nor the new process
-// ran such a release. Their headers show this: older releases do not name the cluster metadata.
+// In older releases, a peer also reports progress for a starting process that has not uploaded
+// anything yet, so a report does not prove an upload. This check therefore applies only if neither
+// the peer nor the new process ran such a release. An older release is recognized by the empty
+// Metadata field in its log headers.
 
 // maxOpeningObjects limits how many log objects of a server process readOpeningSegments examines to
 // find the first segment that the process wrote itself.
@@ -45,8 +46,8 @@ type downtime struct {
 	log *nodeLog
 	// prevIndex is the index in log.names of the last object from before the restart, or -1.
 	prevIndex int
-	// nextProcess is the ID of the server process that started after the downtime. Its first segments
-	// span the period.
+	// nextProcess is the ID of the server process that started after the downtime. Its first log
+	// segments reach back in time to cover the downtime.
 	nextProcess uint64
 }
 
@@ -69,6 +70,8 @@ func openingSegments(n archive.Name, segments []archive.Segment) []archive.Segme
 	return slices.Clone(segments)
 }
 
+// isOwnSegment reports whether the segment s counts as written by the server process that uploaded
+// the log object n, as opposed to an earlier process or a peer.
 func isOwnSegment(n archive.Name, s archive.Segment) bool {
 	return s.Process == n.Process || s.Process == archive.OverflowProcess
 }
@@ -144,8 +147,8 @@ func (h *History) findDowntimes(l *nodeLog, probe func(archive.Name)) (out []dow
 	return out
 }
 
-// updateDowntimes updates h.downtimes, and returns the objects whose headers are needed to check
-// them.
+// updateDowntimes recomputes h.downtimes, the periods in which nodes seem to have uploaded nothing.
+// It returns the log objects whose headers must be read to verify those periods.
 func (h *History) updateDowntimes() (out []archive.Name) {
 	probe := func(n archive.Name) {
 		if h.damaged[n] == nil {
@@ -228,7 +231,8 @@ func (h *History) rollbackGaps() (out []Gap) {
 					d.log.node, last.Process, last.Number)
 			}
 			span := archive.Span{From: min(h.completeUntil(d.log, d.prevIndex), d.From), End: d.End}
-			if h.completeLogSpans.Overlaps(d.Span) { // otherwise the objects were pruned
+			// Add the safety margin, unless the objects are missing only because they were pruned.
+			if h.completeLogSpans.Overlaps(d.Span) {
 				span.End = archive.BoundaryBefore(d.End.Next().Time().Add(maxRestartOverlap))
 			}
 			out = append(out, Gap{Description: description, Span: span})

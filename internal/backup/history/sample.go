@@ -40,8 +40,8 @@ type headerEvidence struct {
 	// firstListedAt maps a node to the end time of the earliest log object in which a peer reports
 	// that node's progress.
 	firstListedAt map[[16]byte]causal.HLC
-	// metadataFirstSeen maps the fingerprints of cluster metadata to the earliest time they were
-	// recorded.
+	// metadataFirstSeen maps the fingerprint of each cluster metadata version that a log header
+	// refers to, to the earliest time that any header gives for that version.
 	metadataFirstSeen map[uint64]causal.HLC
 	// overflows holds the periods in which a node's upload queue was full.
 	overflows map[overflow]struct{}
@@ -55,7 +55,9 @@ func (h *History) ObserveHeader(n archive.Name, header archive.LogHeader) {
 	defer c.mu.Unlock()
 	c.recordOverflows(n, header)
 	if h.lateObjects[n] {
-		return // it may refer to objects that are newer than the listing
+		// This header is newer than the listing of the archive. It may refer to other unlisted
+		// objects, which would wrongly appear to be missing.
+		return
 	}
 	for _, m := range header.Members {
 		if m.Node == n.Node || m.ArchivedUntil == 0 {
@@ -143,7 +145,9 @@ func irreplaceablePacks(packs, logs []archive.Name) []archive.Name {
 		return nil
 	}
 	type object struct{ process, number uint64 }
-	last := make(map[object]uint64, len(logs)) // maps the first number of an object to its last
+	// A log object covers a range of sequence numbers (several if it is merged). last maps the
+	// start of each range to its end.
+	last := make(map[object]uint64, len(logs))
 	for _, n := range logs {
 		last[object{n.Process, n.FirstNumber()}] = max(last[object{n.Process, n.FirstNumber()}], n.Number)
 	}
@@ -156,8 +160,8 @@ func irreplaceablePacks(packs, logs []archive.Name) []archive.Name {
 	})
 }
 
-// wantedHeaders returns the objects whose headers belong in the sample. The result depends on the
-// headers sampled so far.
+// wantedHeaders returns the log objects whose headers must be read to detect gaps in the archive.
+// The result depends on the headers read so far, so the caller repeats until it has them all.
 func (h *History) wantedHeaders() []archive.Name {
 	var out []archive.Name
 	probe := func(l *nodeLog, i int) {
@@ -167,12 +171,12 @@ func (h *History) wantedHeaders() []archive.Name {
 	}
 	var times []causal.HLC
 	for _, n := range h.metadata[max(0, len(h.metadata)-maxSampledMetadata):] {
-		times = append(times, n.At) // every membership change writes metadata
+		times = append(times, n.At) // a node may have joined or left at each metadata change
 	}
 	for i := range h.nodeLogs {
 		l := &h.nodeLogs[i]
 		for j := range l.names {
-			if l.mayHoldOverflow(j) { // this includes the first object
+			if l.mayHoldOverflow(j) { // always true for the node's first object
 				probe(l, j)
 			}
 		}
@@ -304,8 +308,8 @@ func (h *History) relistLaggingLogs(ctx context.Context) error {
 	return nil
 }
 
-// listLateObjects lists folder again, adds the objects that extend the log l to h.lateObjects, and
-// returns the end of the newest.
+// listNewLogs lists folder again, adds the objects that extend the log l to h.logsAfterListing, and
+// returns the end time of the newest one.
 func (h *History) listLateObjects(ctx context.Context, l *nodeLog, folder, after string) (end causal.HLC, err error) {
 	for entry, err := range h.store.List(ctx, folder, after) {
 		if err != nil {

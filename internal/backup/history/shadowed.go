@@ -42,8 +42,8 @@ func FindShadowed(ctx context.Context, s *store.Store) (Shadowed, error) {
 // shadowFinder builds a Shadowed from versions in listing order.
 type shadowFinder struct {
 	Shadowed
-	prevName string       // name of the previous version
-	pack     archive.Name // most recently listed pack
+	prevName string       // object name of the previously listed version
+	pack     archive.Name // most recently listed pack (merged log object)
 }
 
 func (f *shadowFinder) add(v store.Version) {

@@ -7,7 +7,8 @@ import (
 	"github.com/starling-db/starling/internal/backup/archive"
 )
 
-// hasMetadata reports whether any header has named cluster metadata.
+// hasMetadata reports whether any log header read so far refers to a cluster metadata object.
+// Headers from older releases never do.
 func (c *headerEvidence) hasMetadata() bool {
 	c.mu.Lock()
 	defer c.mu.Unlock()

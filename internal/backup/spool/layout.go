@@ -28,7 +28,9 @@ func (s *Spool) layout(files []File) (entries []archive.Segment, body archive.Ob
 			starts[i][block+1] = starts[i][block] + int64(size)
 		}
 	}
-	if !known { // identical contents make ArrangeInStripes keep all blocks in time order
+	// If the buckets in some block are unknown, give all blocks the same empty bucket list.
+	// ArrangeInStripes then keeps the blocks in time order instead of grouping them by bucket.
+	if !known {
 		for i, f := range files {
 			segments[i].Contents = make([]archive.BlockContent, len(f.BlockSizes))
 		}
@@ -111,8 +113,8 @@ type extentReader struct {
 // extent locates one block, both in its spool file and in the concatenation.
 type extent struct {
 	file       *File
-	offset     int64 // in the file
-	start, end int64 // in the concatenation
+	offset     int64 // byte offset of the block in file
+	start, end int64 // byte range of the block in the extentReader
 }
 
 // ReadAt implements io.ReaderAt.

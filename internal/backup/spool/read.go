@@ -20,8 +20,9 @@ const maxEndSkew = time.Minute
 // removedFiles summarizes the deleted files, so that readers can detect gaps.
 type removedFiles struct {
 	maxNumber uint64     // highest file number deleted since Open
-	maxEnd    causal.HLC // latest end time deleted since Open
-	// maxPriorEnd is an upper bound on the end times of files that earlier processes deleted.
+	maxEnd    causal.HLC // latest end time of any file deleted since Open
+	// maxPriorEnd is an upper bound on the end times of the files deleted before the node
+	// restarted.
 	maxPriorEnd causal.HLC
 }
 

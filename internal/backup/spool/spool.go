@@ -46,16 +46,16 @@ type File struct {
 	// SegmentContinues is set if the segment continues in the next file.
 	SegmentContinues bool
 
-	number        uint64
-	archived      bool
+	number        uint64                 // sequence number, also used as the file name
+	archived      bool                   // the file has been uploaded
 	blockContents []archive.BlockContent // buckets in each block; nil if not cached
 }
 
 // Spool is a directory of log segments. All methods are safe for concurrent use.
 type Spool struct {
 	Options
-	writeMu sync.Mutex // held by Write
-	packer  archive.Packer
+	writeMu sync.Mutex     // held by Write
+	packer  archive.Packer // compresses items into blocks; guarded by writeMu
 
 	mu             sync.Mutex
 	files          []File // in write order
@@ -76,9 +76,9 @@ func (e *FullError) Error() string {
 
 // File name suffixes, which encode the state of a file.
 const (
-	tempSuffix     = ".new"
-	pendingSuffix  = ".slice"
-	archivedSuffix = ".done"
+	tempSuffix     = ".new"   // still being written
+	pendingSuffix  = ".slice" // awaiting upload
+	archivedSuffix = ".done"  // uploaded
 	// quarantineSuffix is appended to the name of a file that cannot be read.
 	quarantineSuffix = ".damaged"
 )
@@ -140,6 +140,7 @@ func (s *Spool) loadFile(name string) error {
 // from another source.
 func (s *Spool) NumQuarantined() int { return s.numQuarantined }
 
+// addUsage adds (sign 1) or subtracts (sign -1) the size of f in the spool's byte totals.
 func (s *Spool) addUsage(f File, sign int64) {
 	if f.archived {
 		s.retainedBytes += sign * f.Bytes

@@ -91,7 +91,9 @@ func (w *writer) abort() (err error) {
 	if w.tempPath != "" {
 		err = errors.Join(err, ignoreMissing(w.s.FS.Remove(w.tempPath)))
 	}
-	for i := len(w.files) - 1; i >= 0; i-- { // in reverse, so that Open can recognize a partly deleted segment
+	// Delete the last file first. After a crash, the newest remaining file then has
+	// SegmentContinues set, so Open recognizes the segment as incomplete.
+	for i := len(w.files) - 1; i >= 0; i-- {
 		err = errors.Join(err, w.s.FS.Remove(w.s.path(w.files[i])))
 	}
 	return err

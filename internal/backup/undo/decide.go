@@ -13,7 +13,7 @@ import (
 // The possible outcomes of undoing one item. They are part of the API, and are also the names of
 // the undo task's counters.
 const (
-	outcomeWouldRevert     = "would-revert"
+	outcomeWouldRevert     = "would-revert" // the item needs reverting; final only in a dry run
 	outcomeReverted        = "reverted"
 	outcomeAlreadyReverted = "already-reverted"
 	// outcomeOverwrote means that the revert replaced a concurrent last-write-wins write.
@@ -24,9 +24,9 @@ const (
 
 // The reasons to skip an item. They are part of the API.
 const (
-	reasonWrittenSince = "written-since"
-	reasonFenced       = "fenced"
-	reasonLease        = "lease"
+	reasonWrittenSince = "written-since" // the item has a later or unarchived write
+	reasonFenced       = "fenced"        // the item's fencing token is higher than the undo's
+	reasonLease        = "lease"         // the item stores a lease; see isLease
 )
 
 // rules holds the parameters of an undo that determine whether and how each item is reverted.
@@ -98,13 +98,14 @@ func (r rules) decide(it *itemHistory, live causal.State, now causal.HLC) decisi
 	case fence < highest:
 		return decision{outcome: outcomeSkipped, reason: reasonFenced}
 	}
-	if r.policy != causal.AddWins { // there, the order decides which value is visible
+	// Keep the order in an add-wins bucket, where the write order decides which value is visible.
+	if r.policy != causal.AddWins {
 		sortForWriting(want, live)
 	}
 	return decision{outcome: outcomeWouldRevert, versions: want, fencingToken: fence}
 }
 
-// sortForWriting puts the values that are still live first, and tombstones last. A revert writes
+// sortInRevertOrder puts the values that are still live first, and tombstones last. A revert writes
 // the versions one by one, and its first write replaces all live siblings. If the revert is
 // interrupted, only the versions at the start of the list survive.
 func sortForWriting(versions []causal.Version, live causal.State) {
@@ -130,11 +131,12 @@ func (r rules) hasWindowWrite(s causal.State) bool {
 	})
 }
 
-// hasLaterWrite reports whether a client wrote or touched a version of s after the window.
+// hasLaterWrite reports whether a client wrote a version of s, or changed its TTL, after the undo's
+// time window.
 func (r rules) hasLaterWrite(key causal.ItemKey, s causal.State) bool {
 	return slices.ContainsFunc(s.Versions, func(v causal.Version) bool {
 		if v.IsPlaceholder() {
-			return false // it only holds a lock or a rejected request
+			return false // not a write: it only records a transaction lock or a rejected request
 		}
 		return max(v.Dot.HLC, v.Touched) > r.to && !isRevert(key, &v)
 	})
@@ -213,7 +215,7 @@ func markRevertID(key causal.ItemKey, id causal.RequestID) causal.RequestID {
 	return id
 }
 
-// isRevert reports whether v was written by an undo, and not touched since.
+// isRevert reports whether an undo wrote v, and no client has changed its TTL since.
 func isRevert(key causal.ItemKey, v *causal.Version) bool {
 	return v.Touched == 0 && markRevertID(key, v.RequestID) == v.RequestID
 }

@@ -23,11 +23,17 @@ const headerBytes = 1 + 4
 type recordSource byte
 
 const (
-	sourceInWindow    recordSource = iota // header only
-	sourceAtStart                         // followed by a partial item state
-	sourceAtEnd                           // followed by a partial item state
-	sourceSinceEnd                        // followed by the result of writingAttempt
-	sourceTransaction                     // like sourceInWindow, for a write of a transaction
+	// sourceInWindow marks an item that was written in the undo's time window. It has no payload.
+	sourceInWindow recordSource = iota
+	// sourceAtStart has a partial state of the item at the start of the window as its payload.
+	sourceAtStart
+	// sourceAtEnd has a partial state of the item at the end of the window as its payload.
+	sourceAtEnd
+	// sourceAfterWindow marks an item that was written after the window. The payload is the ID of
+	// the transaction attempt that wrote it, or the zero ID.
+	sourceSinceEnd
+	// sourceTransaction is like sourceInWindow, for a write that a transaction may have made.
+	sourceTransaction
 	numSources
 )
 
@@ -65,11 +71,11 @@ type collector struct {
 	*job
 	sorter      *storage.Sorter
 	writtenKeys *keyFilter
-	// readAttempts counts how often each source was read. A damaged object restarts the read with other
-	// objects, and only the partial states of the last attempt are valid.
+	// readAttempts counts the attempts to read each archived view of the bucket. A read starts over
+	// when it finds a damaged object, and only the item states from the last attempt are valid.
 	readAttempts [numSources]uint32
-	// commits holds the attempt IDs of the transactions that committed in the window. It may be
-	// nil.
+	// commits holds the attempt IDs of the transactions that committed in the undo's time window.
+	// It is nil if the bucket cannot contain transactional writes.
 	commits *keyFilter
 	// sawLock is set if, at the start or end of the window, any item was locked by a transaction
 	// that intended to write it.
@@ -98,7 +104,9 @@ func (j *job) forEachWritten(ctx context.Context, dir string, visit func(*itemHi
 	}
 	return c.forEachHistory(ctx, func(key []byte, it *itemHistory) (err error) {
 		if !it.writtenInWindow {
-			return nil // a false positive of the filter, only locked, or only written after the window
+			// The item is a false positive of the Bloom filter c.writtenKeys, was locked but not
+			// written, or was written only after the undo's time window.
+			return nil
 		}
 		if it.key, err = storage.ParseItemKey(j.Bucket.ID, bytes.Clone(key)); err != nil {
 			return err
@@ -108,11 +116,14 @@ func (j *job) forEachWritten(ctx context.Context, dir string, visit func(*itemHi
 	})
 }
 
-// forEachHistory combines the sorter's records of each item. It does not set itemHistory.key.
+// forEachHistory combines each item's entries in c.sorter into an itemHistory, and passes it to
+// visit. It does not set itemHistory.key.
 func (c *collector) forEachHistory(ctx context.Context, visit func(key []byte, it *itemHistory) error) error {
 	var parts [numSources]history.Merger
 	var found [numSources]bool
-	var later causal.RequestID // the attempt that made all writes after the window, if there is one
+	// If a single transaction attempt made all of the item's writes after the undo's time window,
+	// later is its ID. Otherwise later is zero.
+	var later causal.RequestID
 	add := func(record []byte) (err error) {
 		from, payload := recordSource(record[0]), record[headerBytes:]
 		switch {
@@ -139,6 +150,7 @@ func (c *collector) forEachHistory(ctx context.Context, visit func(key []byte, i
 	})
 }
 
+// header returns the prefix of a value in c.sorter: its source and the current read attempt.
 func (c *collector) header(from recordSource) []byte {
 	return binary.BigEndian.AppendUint32([]byte{byte(from)}, c.readAttempts[from])
 }
@@ -199,7 +211,8 @@ func (c *collector) readArchive(ctx context.Context) error {
 	return c.read(ctx, sourceSinceEnd, c.Window.AfterEnd, c.addIfWrittenAfterWindow)
 }
 
-// addState records a partial state of an item at the start or end of the window.
+// addState adds an archived state of an item to c.sorter. from specifies whether the state belongs
+// to the start or the end of the undo's time window.
 func (c *collector) addState(from recordSource, key []byte, s causal.State) error {
 	if backup.HasPendingWrite(s) {
 		c.sawLock.Store(true)

@@ -23,8 +23,8 @@ import (
 
 // readCommits records in c.commits which transactions committed during the undo's time window. It
 // does nothing if the bucket cannot take part in transactions. It also adds the transactions' items
-// to c.filter: an item that stays locked for the whole window does not appear in the window's log,
-// and would otherwise be missed.
+// to c.writtenKeys: an item that stays locked for the whole window does not appear in the window's
+// log, and would otherwise be missed.
 func (c *collector) readCommits(ctx context.Context) error {
 	if c.Window.Records == nil {
 		return nil
@@ -47,7 +47,7 @@ func (c *collector) readCommits(ctx context.Context) error {
 	return err
 }
 
-// addCandidate adds an item to c.filter if it matches the request's prefix.
+// addCandidate adds an item's key to c.writtenKeys if it matches the request's prefix.
 func (c *collector) addCandidate(partition, sort []byte) {
 	if bytes.HasPrefix(partition, c.Prefix) {
 		token := uint64(ring.TokenOf(c.Bucket.ID, partition))
@@ -116,8 +116,8 @@ func writingAttempt(s causal.State) causal.RequestID {
 
 // committedInWindow reports whether the given transaction attempt wrote it.after, the item's state
 // at the end of the undo's time window. If so, unlocking the item after the window does not count
-// as a later write. The archive has snapshots only at whole seconds, so the result is false if the
-// window ends within a second.
+// as a later write. The archive has snapshots only at whole seconds, so the result is false unless
+// the window ends exactly at the end of a second.
 func (r rules) committedInWindow(it *itemHistory, attempt causal.RequestID) bool {
 	return !attempt.IsZero() && attempt == writingAttempt(it.after) && r.to == r.to.Next().Boundary()
 }

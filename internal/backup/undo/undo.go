@@ -25,7 +25,7 @@ import (
 )
 
 const (
-	// Kind is the kind of undo tasks.
+	// Kind identifies undo tasks in the node's task.Registry.
 	Kind = "undo"
 	// maxReports is the number of finished undos whose reports are kept.
 	maxReports = 8
