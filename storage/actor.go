@@ -19,8 +19,9 @@ import (
 // crash, because the versions of a durable actor are replicated only after the local fsync. See
 // docs/internals/causality.md.
 const (
-	// durableActorStartVectorLen is the version vector length at which a record switches to a
-	// durable actor, one that is reused after a restart.
+	// durableActorStartVectorLen is the number of version vector entries at which an item switches
+	// to a durable actor: a writer ID that is reused after a restart, so that restarts stop adding
+	// entries.
 	durableActorStartVectorLen = 48
 	// durableActorStopVectorLen is the version vector length below which a record stops using its
 	// durable actor.
@@ -32,8 +33,8 @@ const (
 // actors, which are the actors that outlive a restart.
 type ActorAllocator struct {
 	engine *engine
-	// rollbackCount counts the disk rollbacks that were detected. Incrementing it changes
-	// durableProcessID, so that no existing durable actor is used again.
+	// rollbackCount counts the disk rollbacks that were detected. It is an input to
+	// durableProcessID, so incrementing it retires all existing durable actors.
 	rollbackCount        monotonicValue
 	durableActorsAllowed atomic.Bool
 }
@@ -50,9 +51,10 @@ func (a *ActorAllocator) RetireDurableActors() error {
 	return a.engine.raiseMonotonic(context.Background(), &a.rollbackCount, a.rollbackCount.durable.Load()+1)
 }
 
-// durableProcessID returns the pseudo process ID that marks a record's actor (writer ID) as
-// reusable across restarts. A record normally stores the ID of the process that generated its
-// actor. Unlike a real process ID, this value changes only when a disk rollback is detected.
+// durableProcessID returns the value of record.actorProcessID that marks a record's actor (writer
+// ID) as reusable across restarts. That field normally holds the ID of the process that generated
+// the actor, which differs after every restart. This value changes only when a disk rollback is
+// detected.
 func (a *ActorAllocator) durableProcessID() uint64 {
 	id := a.engine.dir.identity.Load().NodeID
 	return max(binary.BigEndian.Uint64(id[8:])+a.rollbackCount.durable.Load(), 1)
@@ -73,10 +75,10 @@ func (a *ActorAllocator) assignActor(ctx context.Context, it *itemUpdate) error 
 		if trusted && vectorLen >= durableActorStopVectorLen {
 			return nil
 		}
-		// The record is about to switch from its durable actor to a per-process actor, whose writes
-		// are replicated before the local fsync. Such a write carries the whole state, including
-		// the durable actor's last version. That version must not leave the node while a crash
-		// could still lose it, so wait for its fsync.
+		// The record is about to switch from a durable actor (reused across restarts) to an actor
+		// of this process only. A durable actor's versions must be synced before they are
+		// replicated. The next write is replicated before its fsync and carries the item's whole
+		// state, including the durable actor's last version. Wait until that version is synced.
 		if err := a.engine.pendingCommit(it.key).Wait(ctx); err != nil {
 			return err
 		}

@@ -13,7 +13,8 @@ import (
 const NoArchive = math.MaxUint64
 
 // SetArchivedUpTo records that the backup archive contains all of the cluster's changes up to h.
-// exited lists the IDs of the processes that exited before archiving all of their own changes.
+// exited lists the node processes (see Store.ProcessID) that exited before archiving all of their
+// own changes.
 //
 // The store purges nothing newer than h, because a tombstone must be archived before it is removed.
 // The store also rejects a new write at or below h from an exited process; a live process archives
@@ -23,9 +24,9 @@ func (sl *SegmentLog) SetArchivedUpTo(h causal.HLC, exited []uint64) {
 	sl.exitedProcesses.Store(&exited)
 }
 
-// archiveCutoff returns the cutoff for new writes sent by the given process. A write at or below
-// the cutoff is too late to be included in the backup archive. The cutoff is zero unless the
-// process has exited, because a live process archives its own writes.
+// archiveCutoff returns the timestamp at or below which a new write from the given node process
+// (see Store.ProcessID) is too late to be included in the backup archive. The cutoff is zero unless
+// that process has exited, because a live process archives its own writes.
 func (sl *SegmentLog) archiveCutoff(process uint64) causal.HLC {
 	if ended := sl.exitedProcesses.Load(); ended == nil || !slices.Contains(*ended, process) {
 		return 0

@@ -34,7 +34,7 @@ func (e *engine) newBatchReader(n int, key func(int) *Key) (read readFunc, done 
 		LowerBound: tokenPrefix(key(0)), UpperBound: prefixEnd(tokenPrefix(key(n - 1))),
 	})
 	if err != nil {
-		return e.readForWrite, func() {} // readForWrite will report the error
+		return e.readForWrite, func() {} // fall back to point lookups, which report their own errors
 	}
 	r := &iteratorReader{engine: e, it: it}
 	return r.read, func() { _ = it.Close() } // read has already reported any iterator error

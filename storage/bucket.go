@@ -21,9 +21,9 @@ func (s *Store) DropBucket(ctx context.Context, bucket uint64) error {
 	for i := range all {
 		all[i] = i
 	}
-	// Take every latch. Otherwise a writer that read a record before the drop could write it back.
-	// A writer could also resize a record, and so change the quota charge of a hint that is being
-	// removed.
+	// Lock every item stripe. Otherwise a writer that read a record before the drop could write it
+	// back afterward. A writer could also resize a record while its hint is being removed, and the
+	// drop would then release the wrong amount of hint quota.
 	hadItems := false
 	err := s.engine.commitSync(ctx, func() (c *commit, err error) {
 		c, hadItems, err = s.applyDrop(ctx, bucket, all)

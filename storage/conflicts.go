@@ -14,10 +14,10 @@ const (
 	maxConflictSamples = 20
 	// maxSampledKeyBytes limits the partition key and the sort key of a Conflict.
 	maxSampledKeyBytes = 256
-	// minDivergence is how long replicas must have differed for a conflict to count. A shorter
-	// difference can arise with only one client: if the client switches coordinators, its second
-	// write can overtake the replication of its first. A replica cannot distinguish that from a
-	// conflict.
+	// minDivergenceDuration is how long replicas must have differed for a conflict to count. A
+	// shorter difference can arise with only one client: if the client switches coordinators, its
+	// second write can overtake the replication of its first. A replica cannot distinguish that
+	// from a conflict.
 	minDivergence = time.Second
 )
 
@@ -132,17 +132,18 @@ func detectConflict(old *record, m *MergeRequest, gcThreshold causal.HLC, now ti
 	hasOverdueHint := slices.ContainsFunc(old.hintTargets, func(t hintTarget) bool { return t.createdAt < overdue })
 	switch {
 	case localWins:
-		// The incoming version lost. That alone proves nothing, because repair and reordered
-		// messages routinely deliver stale versions. Delivery as a hint, however, shows that this
-		// replica missed the write. The conflict must be counted here, because the loser's
-		// coordinator may be a fallback that never receives the winner.
+		// The incoming version lost. That alone is no conflict, because repair and reordered
+		// messages routinely deliver stale versions. If the version arrived as a hint, however,
+		// this replica had missed it. Count the conflict here, because the node that created the
+		// losing version may be a fallback, which never receives the winner.
 		found = m.FromHint && loser.Dot.HLC < overdue
 	case overwrite == causal.OverwriteUnseen:
 		found = hasOverdueHint || loser.Dot.HLC < overdue
 	default:
-		// The causal history is inconclusive. An old hint shows that some owner missed the local
-		// version, but that is normal while an owner is down. Count a conflict only if the winner
-		// also arrived here late, which means that replication failed in both directions.
+		// The causal history does not show whether the incoming winner had seen the local version.
+		// An old hint shows that some owner missed the local version, but that is normal while an
+		// owner is down. Count a conflict only if the winner also arrived here late, which means
+		// that replication failed in both directions.
 		found = hasOverdueHint && (m.FromHint || winner.Dot.HLC < overdue)
 	}
 	return Conflict{Key: m.Key, Detected: now, Discarded: discarded, Winner: winner.Dot}, found

@@ -12,15 +12,17 @@ import (
 var ErrCounterRebuilding = errors.New("storage: cannot write to a counter while its replica is being rebuilt")
 
 // writeCounter is the counterpart of createVersion for a write to a counter. It creates a version
-// even for a repeated request. The caller must hold the latch and segments.mu.
+// even for a retry of a request that was already applied. The caller must hold the item's latch,
+// and SegmentLog.mu for reading.
 func (s *Store) writeCounter(clock *causal.Clock, it *itemUpdate, p PutRequest) (PutResult, error) {
 	watermarks := s.watermarks.For(p.Group, p.Key.Token)
 	if watermarks.Rebuilding {
 		return PutResult{}, ErrCounterRebuilding
 	}
 	state := s.mergeBase(it, &p)
-	// A reset starts from the state that the coordinator read. Ignoring p.Base is safe: if the
-	// client uses session guarantees, ReadState includes the same earlier writes.
+	// A reset cancels the increments that the coordinator read from the replicas, so merge that
+	// state (ReadState) into the item instead of p.Base. Nothing is lost: p.Base holds the earlier
+	// writes that the client's session guarantees require, and ReadState includes them too.
 	if w := p.Write.Counter; w.Reset {
 		state = s.mergeAndPurge(it, &MergeRequest{Key: p.Key, Policy: p.Policy, State: w.ReadState, Group: p.Group})
 	}
@@ -30,8 +32,9 @@ func (s *Store) writeCounter(clock *causal.Clock, it *itemUpdate, p PutRequest) 
 	if err != nil {
 		return PutResult{}, err
 	}
-	// Folding combines the subtotals of the writers that expired by foldCutoff into one sum. Unlike
-	// purging, it discards no data, so it need not wait for the backup archive.
+	// A counter keeps one subtotal per writer. To keep it small, WriteCounter folds the subtotals
+	// of the writers that expired by foldCutoff into one sum. Folding discards no data, so unlike
+	// the cutoff for purging tombstones, foldCutoff need not wait for the backup archive.
 	foldCutoff := causal.PurgeBefore(state.PurgeLevel, clock.MaxOffset())
 	v, repeated, err := causal.WriteCounter(state, it.new.actor, h, p.Write, foldCutoff)
 	if err != nil {

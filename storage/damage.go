@@ -25,8 +25,8 @@ const maxCorruptKeys = 1024
 type corruptKeySet struct {
 	mu   sync.Mutex
 	keys map[string]struct{}
-	wake chan struct{} // capacity 1
-	// everAdded is set once this process has found a corrupt record.
+	wake chan struct{} // signaled by add; capacity 1
+	// sawCorruption is set once this process has found a corrupt record.
 	everAdded atomic.Bool
 }
 
@@ -153,8 +153,8 @@ func (t *itemTable) loadForBatch(seen map[string]*itemUpdate, k Key, read readFu
 	return it, err
 }
 
-// readQuarantinedRecord reads a possibly quarantined record. It bypasses the cache, which holds no
-// such records.
+// readRecordAllowQuarantined reads a possibly quarantined record. It bypasses the cache, which
+// holds no such records.
 func (t *itemTable) readQuarantinedRecord(dbKey []byte) (record, error) {
 	value, err := t.engine.read(dbKey)
 	if err != nil || value == nil {
@@ -205,7 +205,9 @@ func (q *Quarantine) applyRepair(m *RepairRequest) (*commit, error) {
 		return nil, err
 	}
 	it.new.state, it.new.quarantined = causal.Merge(m.Policy, it.old.state, m.State).WithoutWatermarks(), false
-	it.processID = q.engine.processID // backups omitted the item while it was quarantined
+	// Attribute the change to this process, so that continuous backup archives the item. Backups
+	// omitted it while it was quarantined.
+	it.processID = q.engine.processID
 	if m.Policy == causal.Linear {
 		it.new.unvoted = len(it.new.state.Versions) > 0
 		err := errors.Join(q.engine.upgradeFormatForLinearizable(), q.promises.load(it),

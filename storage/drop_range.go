@@ -72,7 +72,7 @@ func (e *engine) nextKeyBatch(lower, upper []byte) (keys [][]byte, next []byte, 
 	return keys, next, size, err
 }
 
-// dropKeys removes the given items in one batch.
+// dropKeys removes the items with the given database keys in one batch. See DropRange.
 func (s *Store) dropKeys(ctx context.Context, keys [][]byte, canDrop func() bool, stats *DropStats) error {
 	var itemKeys []Key
 	for _, key := range keys {

@@ -33,7 +33,7 @@ type engine struct {
 	throttle        writeThrottle
 	summaries       summaryState
 	clock           atomic.Pointer[causal.Clock]
-	hlcBound        monotonicValue // see Store.SetHLCBound
+	hlcBound        monotonicValue // persisted upper bound on the clock; see Store.SetHLCBound
 
 	// processID is a random ID for this run of the process. Each record stores the ID of the
 	// process that generated the record's actor (its writer ID in version vectors). After a
@@ -46,12 +46,13 @@ type engine struct {
 
 	// The commit pipeline updates the following structures whenever it applies a batch.
 	cache        *itemCache
-	keyFilter    atomic.Pointer[keyFilter] // nil until the first batch of writes
+	keyFilter    atomic.Pointer[keyFilter] // Bloom filter of item keys; nil until a large batch write
 	merkleLeaves *leafIndex
 	segments     *SegmentLog
 	logPosition  *LogPosition
 
-	ops            opTracker
+	ops opTracker
+	// commits queues the applied batches for syncLoop, which waits for their fsyncs.
 	commits        chan *commit
 	syncLoopDone   chan struct{}
 	watchSpaceDone chan struct{}
@@ -135,10 +136,10 @@ func (e *engine) openDatabase() error {
 	po.ErrorIfNotExists = e.dir.identity.Load().DatabaseCreated
 	db, err := pebble.Open(path, po)
 	if err == nil {
-		// pebble.Open replays the write-ahead log and flushes it. If that flush failed, for example
-		// on a full disk, failStopFS hid the error from Pebble. checkBlobs would then report the
-		// new blob files as lost, although the log still has their values. The store's own error
-		// therefore takes precedence.
+		// Check the store's own error first. pebble.Open replays the write-ahead log and flushes
+		// it. If that flush failed, for example on a full disk, failStopFS hid the error from
+		// Pebble. checkBlobs would then wrongly report the new blob files as lost, although the log
+		// still has their values.
 		err = cmp.Or(e.Err(), checkBlobs(e.opts.FS, path, db))
 	}
 	if err == nil {

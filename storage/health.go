@@ -11,6 +11,7 @@ type health struct {
 	logger *slog.Logger
 	once   sync.Once
 	cause  atomic.Pointer[FailedError]
+	// failed is closed on the first failure.
 	failed chan struct{}
 	// closed is closed when the store shuts down.
 	closed chan struct{}

@@ -52,7 +52,9 @@ func (hs *HintStore) ack(b *batch, seen map[string]*itemUpdate, ack *HintAck) (b
 	}
 	if _, isTarget := it.old.findTarget(h.Target); !isTarget {
 		if it.dirty {
-			// This batch may already have deleted the hint, which the database does not show yet.
+			// An earlier ack in this batch changed the item and may already have deleted the hint.
+			// The database does not show that yet, so deleteOrphan could release the hint's quota
+			// twice.
 			return true, nil
 		}
 		if it.old.quarantined {

@@ -30,8 +30,9 @@ func newHintUsage(perTarget, limit int64) *hintUsage {
 	return &hintUsage{maxBytesPerTarget: perTarget, maxTotalBytes: limit, targets: make(map[NodeID]HintStats)}
 }
 
-// tryApply applies all entries or none. The caller holds the latches of the affected records and
-// commits its batch next. A failed commit fails the store, so entries never need a rollback.
+// tryApply applies all the given changes, or returns *HintQuotaError and applies none. The caller
+// holds the latches of the affected records and commits its batch next. The changes never need a
+// rollback, because a failed commit stops the whole store.
 func (l *hintUsage) tryApply(entries []hintUsageDelta) error {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -55,7 +56,7 @@ func (l *hintUsage) tryApply(entries []hintUsageDelta) error {
 	return nil
 }
 
-// apply applies an entry without checking the quotas.
+// apply applies one change to the hint totals without checking the quotas.
 func (l *hintUsage) apply(e hintUsageDelta) {
 	l.mu.Lock()
 	defer l.mu.Unlock()

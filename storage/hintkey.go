@@ -9,6 +9,7 @@ import (
 	"github.com/starling-db/starling/causal"
 )
 
+// hintFormat is the format byte that starts a hint's database value.
 const hintFormat = 1
 
 // hintOverheadBytes is the fixed quota charge per hint, in bytes. It covers the hint's key and
@@ -110,8 +111,9 @@ func prefixEnd(prefix []byte) []byte {
 	return end
 }
 
-// hintCharge returns the quota charge for one hint, in bytes. The charge includes stateBytes if
-// this node stores the item only on the target's behalf (kindFallbackCopy).
+// hintQuotaBytes returns how many bytes of the hint quota one hint uses. The result includes
+// stateBytes, the size of the item, if this node stores the item only as a fallback for the hint's
+// target (kindFallbackCopy).
 func hintCharge(kind hintKind, key []byte, stateBytes int) int64 {
 	charge := int64(len(key)) + hintOverheadBytes
 	if kind == kindFallbackCopy {

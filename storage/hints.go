@@ -97,7 +97,8 @@ func (hs *HintStore) ItemState(ctx context.Context, h Hint) (causal.State, bool,
 	defer hs.engine.ops.exit()
 	r, c, err := hs.items.readRecord(h.Key, hs.engine.read)
 	readErr := err
-	// States that were merged after the item was quarantined must still be handed off.
+	// A quarantined (corrupt) item still accepts writes from other nodes. Those writes must be
+	// handed off too, so read the record despite the quarantine.
 	if errors.Is(err, errQuarantined) {
 		r, err = hs.items.readQuarantinedRecord(AppendKey(nil, h.Key))
 		c = hs.engine.pendingCommit(h.Key)

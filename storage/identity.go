@@ -17,7 +17,7 @@ const (
 	// initialDirFormat is the format of a directory that has never held a linearizable bucket.
 	initialDirFormat = 1
 	// linearizableDirFormat adds the data of linearizable buckets: Paxos promises, versions with
-	// ballots, and records in unvotedFormat.
+	// ballots, and records that were stored without a Paxos vote (unvotedFormat).
 	linearizableDirFormat = 2
 	// ttlUpdateDirFormat adds versions whose expiration time was changed by causal.Touch.
 	ttlUpdateDirFormat = 3

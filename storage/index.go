@@ -22,13 +22,15 @@ type IndexStore struct {
 	items  *itemTable
 	// byBucket maps a bucket ID to the bucket's indexes. The map is copied on write. Replacing it
 	// requires all item latches, so it cannot change while a caller holds any one of them.
-	byBucket    atomic.Pointer[map[uint64][]*localIndex]
+	byBucket atomic.Pointer[map[uint64][]*localIndex]
+	// numRepaired counts the wrong index entries that Scrub has corrected.
 	numRepaired atomic.Uint64
 }
 
 // IndexID identifies a secondary index.
 type IndexID struct{ Bucket, Index uint64 }
 
+// indexKeySize is the length of the result of IndexID.key: the kind byte, bucket ID and index ID.
 const indexKeySize = 1 + 8 + 8
 
 func (id IndexID) key(kind byte) []byte {
@@ -130,8 +132,8 @@ func (is *IndexStore) replace(ctx context.Context, id IndexID, next *localIndex)
 		if err != nil {
 			return nil, errors.Join(err, b.Close())
 		}
-		// Publish the change before deleting the entries. A concurrent call to Entries then notices
-		// the drop instead of returning an incomplete result.
+		// Remove the old index from memory before deleting its entries. A concurrent call to
+		// Entries then notices that the index is gone, instead of returning an incomplete result.
 		is.publish(id.Bucket, indexes)
 		return is.engine.apply(b, true, all...)
 	}, all...)
@@ -146,6 +148,7 @@ func (is *IndexStore) stageNewIndex(b *batch, ix *localIndex) error {
 	return errors.Join(err, is.engine.upgradeFormat(indexAndLockDirFormat), ix.stageState(b, ix.resumeAt.Load()))
 }
 
+// setBucketIndexes replaces the in-memory list of a bucket's indexes.
 func (is *IndexStore) publish(bucket uint64, indexes []*localIndex) {
 	next := map[uint64][]*localIndex{}
 	maps.Copy(next, is.all())

@@ -43,7 +43,7 @@ func (is *IndexStore) nextChunk(bucket uint64, from []byte) (c itemChunk, err er
 func (is *IndexStore) update(ctx context.Context, ix *localIndex, keys []Key, fill func(*batch) error) error {
 	latches := sortedStripes(len(keys), func(i int) uint64 { return keys[i].Token })
 	if len(latches) == 0 {
-		latches = []int{0} // Drop needs all latches, so holding any one blocks it
+		latches = []int{0} // any one latch keeps Drop, which needs them all, from running
 	}
 	return is.engine.commitSync(ctx, func() (*commit, error) {
 		if is.find(ix.id) != ix {

@@ -23,7 +23,7 @@ const (
 	bucketPrefixSize = 1 + 8
 )
 
-// entryKeys is a sorted set of database keys of index entries.
+// indexEntryKeys is a sorted set of database keys of index entries.
 type entryKeys [][]byte
 
 func (keys entryKeys) has(key []byte) bool {
@@ -31,10 +31,10 @@ func (keys entryKeys) has(key []byte) bool {
 	return found
 }
 
-// entryKeysFor returns the index entries for the item with the key dbKey and the state s. Each value,
-// even an expired one, has an entry for its term (its encoded indexed fields). If a transaction has
-// locked the item, the value that it plans to write has an entry too. That value becomes current
-// when the transaction commits, which happens before this record is updated.
+// entryKeysFor returns the database keys of the index entries for the item with the key dbKey and
+// the state s. Every sibling's value is indexed, even if it has expired. If a transaction has
+// locked the item, the value that the transaction plans to write is indexed too. That value becomes
+// current as soon as the transaction commits, before this record is updated.
 func (ix *localIndex) entryKeysFor(dbKey []byte, s causal.State) (keys entryKeys) {
 	add := func(value []byte) {
 		var buf [128]byte
@@ -52,7 +52,8 @@ func (ix *localIndex) entryKeysFor(dbKey []byte, s causal.State) (keys entryKeys
 	return slices.CompactFunc(keys, bytes.Equal)
 }
 
-// entryChanges holds the keys of the index entries to delete and to add when an item is written.
+// indexEntryChanges holds the keys of the index entries to delete and to add when an item is
+// written.
 type entryChanges struct{ deleted, added [][]byte }
 
 // changesFor returns the index entries to delete and to add when an item's new record replaces its

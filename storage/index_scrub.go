@@ -11,13 +11,15 @@ import (
 )
 
 // indexScrubMetaName names the metadata record that holds the position of an unfinished index
-// scrub. Phase 0 checks entries and phase 1 checks items. Positions sort in scrub order, and have
-// this layout (sizes in bytes):
+// scrub. Each index is scrubbed in two phases: phase 0 scans its entries for stale ones, and phase
+// 1 scans the bucket's items for missing entries. Positions sort in scrub order, and have this
+// layout (sizes in bytes):
 //
 //	entry prefix of the index(17) phase(1) [entry or range key]
 const indexScrubMetaName = "scrub/indexes"
 
-// indexScrubStep checks a few entries or items, starting at from. next is nil after the last step.
+// indexScrubStep scrubs a few index entries or items, starting at the key from. It returns the key
+// at which to resume, or nil at the end.
 type indexScrubStep func(
 	ctx context.Context, ix *localIndex, from []byte, throttle func(int) error,
 ) (next *[]byte, err error)
@@ -80,7 +82,8 @@ func (is *IndexStore) scrubIndex(ctx context.Context, ix *localIndex, resumeAt [
 // NumRepaired returns the number of wrong entries that Scrub has corrected since Open.
 func (is *IndexStore) NumRepaired() uint64 { return is.numRepaired.Load() }
 
-// repair is like update, but also adds the number of applied changes to numRepaired.
+// repair applies the index corrections that fill adds to a batch, as IndexStore.update does, and
+// counts them in numRepaired.
 func (is *IndexStore) repair(ctx context.Context, ix *localIndex, keys []Key, fill func(*batch) error) error {
 	var changes uint32
 	err := is.update(ctx, ix, keys, func(b *batch) error {

@@ -9,7 +9,9 @@ import (
 	"github.com/starling-db/starling/internal/index"
 )
 
-// indexStateFormat is the format of the record that holds an index's definition and build position:
+// indexStateFormat is the format byte of the record that holds an index's definition and build
+// position. The record lists the type and JSON pointer of each indexed field. During a build, it
+// ends with the key of the next item to index (see AppendRangeKey). Sizes are in bytes:
 //
 //	count(1) (type(1) pointer(escaped))* building(1) [range key]
 const indexStateFormat = 1

@@ -20,19 +20,23 @@ type itemTable struct {
 // itemUpdate is a record under modification: old is the stored record and new is its replacement.
 // The latch of the item's stripe must be held throughout.
 type itemUpdate struct {
-	key               Key
-	dbKey             []byte
-	old               record
-	oldDigest         causal.Digest
-	exists            bool
-	dirty             bool // changed by the current batch
-	oldRecordInferred bool // old was reconstructed instead of read; see inferFromPredecessor
+	key       Key
+	dbKey     []byte
+	old       record
+	oldDigest causal.Digest
+	exists    bool
+	dirty     bool // changed by the current batch
+	// oldRecordInferred is set if the stored record was not read: oldDigest came from the
+	// coordinator, and old is empty. See inferFromPredecessor.
+	oldRecordInferred bool
 	// skipCache keeps the new record out of the item cache.
 	skipCache        bool
-	segmentLogLocked bool   // the caller holds segments.mu
-	processID        uint64 // process that made the change; 0 if no version was written or received
-	new              record
-	promise          promise // used only in linearizable buckets
+	segmentLogLocked bool // the caller holds SegmentLog.mu for reading
+	// processID identifies the node process that made the change, for continuous backup. It is 0 if
+	// no version was written or received.
+	processID uint64
+	new       record
+	promise   promise // the item's Paxos promise; used only in linearizable buckets
 }
 
 // load reads an item for modification. The caller must hold its latch.
@@ -157,8 +161,8 @@ func (t *itemTable) stage(b *batch, it *itemUpdate, quotaTargets []NodeID, remov
 	return nil
 }
 
-// writeItem stages and applies a single item in its own batch. quotaTargets and remove are passed
-// to stage, and sync requests an fsync.
+// writeItem writes a single item in its own batch, or deletes it if remove is set. The hint quota
+// is enforced for the nodes in quotaTargets (see stage), and sync requests an fsync.
 func (t *itemTable) writeItem(it *itemUpdate, quotaTargets []NodeID, remove, sync bool) (*commit, error) {
 	b := t.engine.newBatch()
 	b.segmentLogLocked = it.segmentLogLocked

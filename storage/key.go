@@ -70,7 +70,7 @@ func (k Key) Validate() error {
 // partition and sort keys in an order-preserving escaped form. Encoded keys sort by (bucket, token,
 // partition, sort).
 func AppendKey(dst []byte, k Key) []byte {
-	// Escaped zero bytes need more space than this estimate.
+	// Reserve the usual size. A key that contains zero bytes needs more, because they are escaped.
 	dst = slices.Grow(dst, 1+8+8+len(k.Partition)+2+len(k.Sort)+2)
 	dst = append(dst, itemPrefix)
 	dst = binary.BigEndian.AppendUint64(dst, k.Bucket)

@@ -34,10 +34,11 @@ type keyFilter struct {
 	seed  maphash.Seed
 	words []atomic.Uint64 // each key sets up to five bits of one word
 
-	scanning  sync.Mutex             // only acquired with TryLock
+	scanning  sync.Mutex             // held while advancing the scan; only acquired with TryLock
 	scannedTo atomic.Pointer[[]byte] // the database key at which the scan resumes
 }
 
+// All database keys of items are in the range [itemsStart, itemsEnd).
 var itemsStart, itemsEnd = []byte{itemPrefix}, []byte{itemPrefix + 1}
 
 func newKeyFilter(sizeBytes int64) *keyFilter {
@@ -68,8 +69,9 @@ func (f *keyFilter) isAbsent(key []byte) bool {
 	return word.Load()&mask != mask
 }
 
-// extendKeyFilter creates the key filter if necessary, and advances its scan on behalf of a batch of
-// numItems writes. It does nothing if the stored keys would overfill the filter.
+// extendKeyFilter creates the Bloom filter of item keys if necessary, and adds more of the stored
+// keys to it. The work is proportional to numItems, the size of the caller's batch of writes. It
+// does nothing if the batch is small, or if the stored keys would overfill the filter.
 func (e *engine) extendKeyFilter(numItems int) {
 	f, sizeBytes := e.keyFilter.Load(), e.opts.CacheBytes/keyFilterCacheDivisor
 	if numItems < minItemsForIterator || e.merkleLeaves.numItems.Load() > 2*sizeBytes {
@@ -93,12 +95,12 @@ func (e *engine) extendKeyFilter(numItems int) {
 		f.add(key)
 		return true, nil
 	})
-	if err == nil { // otherwise the next batch repeats this part
+	if err == nil { // after an error, the next call scans the same keys again
 		f.scannedTo.Store(&next)
 	}
 }
 
-// publishKeys adds the items of b, which has just been applied, to the key filter.
+// addToKeyFilter adds the items of b, which has just been applied, to the key filter.
 func (e *engine) publishKeys(b *batch) {
 	if f := e.keyFilter.Load(); f != nil {
 		for i := range b.recordChanges {

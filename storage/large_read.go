@@ -41,9 +41,10 @@ func (s *Store) RecordSize(k Key) int {
 	return r.valueSize()
 }
 
-// viewWithinBudget implements viewValueUpTo when Options.RecordLoadBytes is set. It must know the
-// size of a value before loading it. It uses an iterator, because Pebble's Get loads a value before
-// it reports the size. A large value is in a blob file or a memtable, so the seek does not load it.
+// viewWithinBudget calls visit with the value under key, within the memory limit
+// Options.RecordLoadBytes. It must know the size of a value before loading it, which Pebble's Get
+// does not allow, so it uses an iterator. A large value is in a blob file or a memtable, so the
+// seek does not load it. See viewValueUpTo for maxBytes.
 func (e *engine) viewWithinBudget(key []byte, maxBytes int, visit func([]byte) error) error {
 	it, err := e.db.NewIter(&pebble.IterOptions{})
 	if err != nil {

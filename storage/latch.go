@@ -6,9 +6,9 @@ import (
 	"sync/atomic"
 )
 
-// stripeCount is the number of item latches, a power of two. With 1,024 stripes, 64 concurrent
-// writers occasionally collide. The wait is short, because a write normally releases its latch
-// before the fsync.
+// stripeCount is the number of latches (striped locks) that guard the items, a power of two. With
+// 1,024 stripes, 64 concurrent writers occasionally collide. The wait is short, because a write
+// normally releases its latch before the fsync.
 const stripeCount = 1024
 
 // stripe serializes changes to the items whose tokens map to it, and tracks their last commit.

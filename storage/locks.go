@@ -66,12 +66,14 @@ func (acc *Acceptor) nextLockIndexEntry(
 		return nil, key, state, err
 	}
 	if key, err = DecodeKey(append([]byte{itemPrefix}, entry[1:]...)); err != nil {
-		return entry, key, state, nil // no item has an invalid key
+		return entry, key, state, nil // skip the entry: an undecodable key matches no item
 	}
 	state, err = acc.loadLockedItem(ctx, key, entry)
 	return entry, key, state, err
 }
 
+// loadLockedItem returns the item's state if a transaction has locked it. Otherwise it deletes
+// entry, the item's stale key in the lock index, and returns the zero State.
 func (acc *Acceptor) loadLockedItem(ctx context.Context, key Key, entry []byte) (none causal.State, _ error) {
 	stripe := stripeIndex(key.Token)
 	if err := acc.engine.lockStripes(ctx, stripe); err != nil {
@@ -80,7 +82,7 @@ func (acc *Acceptor) loadLockedItem(ctx context.Context, key Key, entry []byte) 
 	defer acc.engine.stripes.unlock(stripe)
 	it, err := acc.items.load(key, acc.engine.read)
 	switch {
-	case errors.As(err, new(*CorruptRecordError)): // repairing the item re-adds the entry
+	case errors.As(err, new(*CorruptRecordError)): // delete the entry; repairing the item adds it again
 	case err != nil:
 		return none, err
 	case it.old.state.Lock() != nil:

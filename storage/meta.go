@@ -34,11 +34,11 @@ var (
 	positionOffsetKey = []byte{systemPrefix, 'l', 'o', 'g'}
 	// rollbackCountKey holds ActorAllocator.rollbackCount, the number of disk rollbacks detected.
 	rollbackCountKey = []byte{systemPrefix, 'a', 'c', 't', 'o', 'r', 's'}
-	// untimedLeavesKey holds SegmentLog.maxUntimedLeafTime. Some Merkle leaves are stored without a
-	// modification time, and none of those leaves changed after this time.
+	// defaultLeafModTimeKey holds the modification time that continuous backup assumes for Merkle
+	// leaves that were stored without one. See SegmentLog.defaultLeafModTime.
 	untimedLeavesKey = []byte{systemPrefix, 's', 'l', 'i', 'c', 'e'}
-	// summaryMarkerKey identifies the last process that maintained the summaries, which are copies
-	// of large records without their values (see summary.go).
+	// summaryMarkerKey holds the value with which Open detects stale summaries, which are copies of
+	// large records without their values. See engine.summaryMarker.
 	summaryMarkerKey = []byte{systemPrefix, 'o', 'p', 't', 's'}
 	// cleanShutdownKey exists only after a clean shutdown, and means that the Merkle leaves are
 	// correct.

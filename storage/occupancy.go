@@ -16,6 +16,7 @@ const leavesPerBlock = 64
 // does not own; checking each leaf would be hundreds of times slower.
 type leafOccupancy struct{ buckets sync.Map } // bucket ID -> *blockCounts
 
+// blockCounts holds the number of nonempty leaves in each block of one bucket.
 type blockCounts [LeafCount / leavesPerBlock]atomic.Int32
 
 func (f *leafOccupancy) add(k leafID, n int32) {

@@ -13,7 +13,7 @@ type opTracker struct {
 	drained chan struct{}
 }
 
-// trackerClosed is the bit of opTracker.n that close sets.
+// trackerClosed is the bit of opTracker.inFlight that close sets.
 const trackerClosed = 1 << 62
 
 func newOpTracker() opTracker {

@@ -13,14 +13,15 @@ import (
 // position at startup is therefore at least that of every synced change, unless the directory was
 // rolled back or the log lost data.
 type LogPosition struct {
-	engine       *engine
-	openSeqNum   uint64 // Pebble's sequence number at Open
+	engine     *engine
+	openSeqNum uint64 // Pebble's sequence number at Open
+	// openPosition is the log position at Open: openSeqNum plus offset.
 	openPosition uint64
 	// offset is added to Pebble's sequence numbers to form positions. AdvanceTo raises it after a
 	// disk rollback. Only its durable value is used.
 	offset monotonicValue
-	// syncedSeqNum is the sequence number after the last synced change to an item or a promise.
-	// Only syncLoop writes it.
+	// syncedSeqNum is Pebble's sequence number after the last synced change to an item or a Paxos
+	// promise. Only syncLoop writes it.
 	syncedSeqNum atomic.Uint64
 }
 

@@ -23,9 +23,10 @@ const predecessorSize = merkle.HashSize + len(causal.Digest{})
 // is the hash of the item's Merkle leaf followed by the digest of the old state, or nil if replicas
 // must read the item. The caller must hold the item's latch.
 //
-// The result is nil for a large record, because the replica must read it to know that there is a
-// summary to delete (see summary.go). It is also nil once this process has found corruption,
-// because a leaf may then omit an item that is still cached.
+// The result is nil for a large record. Such a record may have a summary (a copy without its
+// values, see summary.go), and a replica that skipped the read would not know to delete the
+// summary. The result is also nil once this process has found corruption, because a leaf's hash may
+// then omit a corrupt item that is still served from the cache.
 func (s *Store) predecessor(it *itemUpdate, p *PutRequest) []byte {
 	if p.Policy != causal.LastWriteWins || p.TTLUpdate.IsTouch() || !it.exists ||
 		s.trees.NeedsRecount() || s.engine.corruptKeys.everAdded.Load() ||
@@ -36,10 +37,13 @@ func (s *Store) predecessor(it *itemUpdate, p *PutRequest) []byte {
 	return append(merkle.AppendHashes(make([]byte, 0, predecessorSize), leaf.Hash), it.oldDigest[:]...)
 }
 
-// inferFromPredecessor uses m.Predecessor to prepare an overwrite without reading the item. The
-// result has the old digest but not the old state. It is nil if the item must be read after all.
-// The caller must hold the item's latch, and must not change the item twice in one batch. The
-// result is nil while the node has any hints, because the record may list hint targets.
+// inferFromPredecessor prepares to overwrite an item without reading it. If the Merkle leaf hash in
+// m.Predecessor equals the local one, this replica holds the state that the coordinator replaced.
+// The result then has that state's digest, but not the state itself.
+//
+// The result is nil if the item must be read after all. That is always so while the node has any
+// hints, because a blind overwrite would lose the record's list of hint targets. The caller must
+// hold the item's latch, and must not change the item twice in one batch.
 func (s *Store) inferFromPredecessor(m *MergeRequest) *itemUpdate {
 	if len(m.Predecessor) != predecessorSize || m.Policy != causal.LastWriteWins || m.Key.Validate() != nil ||
 		s.trees.NeedsRecount() || !s.items.hintUsage.isEmpty() {

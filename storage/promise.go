@@ -24,7 +24,7 @@ const (
 // promise is an item's explicit Paxos promise, which is stored separately from its record.
 type promise struct {
 	loaded bool
-	key    []byte // set by promiseTable.load
+	key    []byte // the promise's database key; set by promiseTable.load
 	// exists is set if a promise is on disk. storedBallot is its ballot, or zero if it is corrupt.
 	exists       bool
 	storedBallot causal.Ballot
@@ -114,16 +114,16 @@ func (pt *promiseTable) promiseAboveAllClocks(it *itemUpdate) error {
 // (see WatermarkStore.CloseTimestamp).
 func (pt *promiseTable) stage(b *batch, it *itemUpdate) error {
 	if !it.promise.loaded && stateBallot(it.old.state).IsZero() && stateBallot(it.new.state).IsZero() {
-		return nil // most buckets are not linearizable
+		return nil // the item is not linearizable, so it has no promise
 	}
 	if err := pt.load(it); err != nil {
 		return err
 	}
 	p := &it.promise
 	p.ballot = maxBallot(p.ballot, it.old.impliedPromise())
-	// The node rejects all ballots up to its closed timestamp, so a promise at or below it is
-	// redundant. Use the durable closed timestamp. If the in-memory value justified the deletion, a
-	// crash could leave the node with neither that value nor the promise.
+	// Ballot numbers are timestamps, and the node rejects all ballots up to its closed timestamp,
+	// so a promise at or below it is redundant. Compare with the persisted closed timestamp. The
+	// in-memory one may be higher, but a crash could lose it after the promise has been deleted.
 	if p.ballot.Number <= pt.watermarks.durableClosedTimestamp.durable.Load() ||
 		p.ballot.Compare(it.new.impliedPromise()) <= 0 {
 		p.ballot = causal.Ballot{}
@@ -233,7 +233,7 @@ func (pt *promiseTable) purgeKey(ctx context.Context, key []byte) error {
 	it := &itemUpdate{dbKey: append([]byte{itemPrefix}, key[1:]...)}
 	var err error
 	if it.key, err = DecodeKey(it.dbKey); err != nil {
-		return nil // an invalid key is never looked up
+		return nil // a promise under an undecodable key is never read, so it is harmless
 	}
 	stripe := stripeIndex(it.key.Token)
 	if err := pt.engine.lockStripes(ctx, stripe); err != nil {

@@ -12,8 +12,8 @@ import (
 // chosen, because a coordinator does not always learn the outcome. If the coordinator learns that a
 // proposal was chosen while the segment is still open, the segment emits a commit record right
 // after the proposal. A commit record has the same key and a state without versions. The state's
-// Floor field holds the HLC of the chosen version. Readers that predate commit records skip them,
-// as they skip every state without versions.
+// Floor field, normally the low watermark, holds the timestamp of the chosen version. Readers that
+// predate commit records skip them, as they skip every state without versions.
 
 // IsCommitRecord reports whether record is a marker that confirms that Paxos chose proposal. The
 // two states must be consecutive entries with the same key in a backup log segment, with proposal
@@ -55,10 +55,10 @@ func (l *Segment) shardFor(key []byte) *segmentShard {
 	return &l.shards[maphash.Bytes(l.segmentLog.seed, key)%segmentShards]
 }
 
-// emitWithCommitRecord is like emitItem, but adds a commit record (see IsCommitRecord) after the
-// item's last chosen proposal. A newer proposal with an unknown outcome may have overwritten the
-// chosen one. The chosen proposal is still emitted, because a restore needs it if the newer
-// proposal turns out to be rejected.
+// emitWithCommitRecord passes one item's states to emit, as emitItem does. After the item's last
+// chosen Paxos proposal, it also emits a commit record, which marks that proposal as chosen (see
+// IsCommitRecord). It emits the chosen proposal even if a newer proposal with an unknown outcome
+// has overwritten it. A restore needs the chosen one if the newer one turns out to be rejected.
 func (l *Segment) emitWithCommitRecord(entries []*segmentEntry, emit func(uint64, []byte, []byte) error) error {
 	chosen, ok := l.shardFor(entries[0].key).chosenBallots[string(entries[0].key)]
 	if !ok {

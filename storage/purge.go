@@ -65,7 +65,7 @@ type BucketLookup func(bucket uint64) (group int, policy causal.Policy)
 
 // PurgeStats is the result of Purge.
 type PurgeStats struct {
-	LeavesScanned int // leaves scanned
+	LeavesScanned int // Merkle leaves whose items were scanned
 	Items         int // items rewritten or removed
 	RemovedItems  int // items removed entirely
 }
@@ -160,7 +160,8 @@ func (p *Purger) purgeItem(ctx context.Context, dbKey []byte, buckets BucketLook
 	if err != nil {
 		return nil
 	}
-	group, policy := buckets(key.Bucket) // the group may have changed while the leaf was scanned
+	// Look up the bucket again, because its replication group may have changed during the scan.
+	group, policy := buckets(key.Bucket)
 	stripe := stripeIndex(key.Token)
 	if err := p.engine.lockStripes(ctx, stripe); err != nil {
 		return err

@@ -19,8 +19,9 @@ type PutRequest struct {
 	// touch, which changes only the item's expiration time and can fail with ErrNothingToTouch, or
 	// a put that keeps the current expiration time.
 	TTLUpdate *causal.TTLUpdate
-	// Base, if not nil, is a state that Put merges into the item before it creates the version. It
-	// must be nil for a touch and in a batch.
+	// Base, if not nil, is a state that Put merges into the item before it creates the version,
+	// such as the earlier writes that a client's session guarantees require. It must be nil for a
+	// touch and in a batch.
 	Base *causal.State
 	// Sync requests an fsync, for which the Commit waits. Without it, a process crash can lose the
 	// write.
@@ -42,7 +43,8 @@ type PutRequest struct {
 	Epoch uint64
 }
 
-// mayReplaceAll reports whether p is likely to replace all stored versions.
+// likelyReplacesAllVersions reports whether p will probably replace all stored versions, in which
+// case their values need not be read.
 func (p *PutRequest) mayReplaceAll() bool {
 	return !p.TTLUpdate.IsTouch() && (p.Policy == causal.LastWriteWins || !p.Write.Context.IsZero())
 }
@@ -127,9 +129,10 @@ func (s *Store) put(ctx context.Context, p PutRequest) (PutResult, Commit, error
 	defer s.segments.mu.RUnlock()
 	it.segmentLogLocked = true
 	result, err := s.createVersion(clock, it, p)
-	// If the item was loaded without its values and the new state needs them, load them and try
-	// again. This also retries a failed createVersion, whose state is empty. That is intended,
-	// because the size limit check depends on the size of the old values.
+	// A large item may have been loaded without its values (see summary.go). If the new state needs
+	// them, load them and create the version again. This branch also runs if createVersion failed
+	// for such an item. That is intended: the size limit check may pass once the old values are
+	// counted.
 	if it.needsOldValues(result.State) {
 		if err = s.items.loadOldValues(it); err == nil {
 			result, err = s.createVersion(clock, it, p)
@@ -142,8 +145,9 @@ func (s *Store) put(ctx context.Context, p PutRequest) (PutResult, Commit, error
 	p.Sync = p.Sync || result.syncBeforeReplicating
 	before := it.old.state
 	changed := !result.AlreadyApplied || p.Policy == causal.Counter
-	// A retry creates no version. However, the version from the earlier attempt may exist only in
-	// p.Base, in which case it must still be stored here.
+	// A retry creates no version, so there is normally nothing to store. However, this replica may
+	// have just received the earlier attempt's version through the merge with p.Base, and must then
+	// store it.
 	if !changed && p.Base != nil && len(result.State.Versions) > 0 {
 		it.new.state, changed = result.State, !sameState(before, result.State)
 	}
@@ -155,9 +159,9 @@ func (s *Store) put(ctx context.Context, p PutRequest) (PutResult, Commit, error
 	return result, Commit{engine: s.engine, c: c}, nil
 }
 
-// completePut runs after a put has been applied. It adds the request ID to the requestLog and
-// attaches the replica's watermarks to the result. before is the item's previous state. The caller
-// must still hold the item's latch.
+// completePut runs after a put has been applied. It remembers the request ID to detect retries (see
+// requestLog), and attaches the replica's watermarks to the result. before is the item's previous
+// state. The caller must still hold the item's latch.
 func (s *Store) completePut(p *PutRequest, before causal.State, result *PutResult) {
 	if !result.AlreadyApplied && (p.Policy == causal.Siblings || p.Policy == causal.AddWins) && !p.TTLUpdate.IsTouch() {
 		s.requests.add(before, &result.Version)
@@ -187,8 +191,9 @@ func (s *Store) createVersion(clock *causal.Clock, it *itemUpdate, p PutRequest)
 			return PutResult{}, ErrRequestIDEvicted
 		}
 	}
-	// The low watermark is read after the state, but is still valid for it: the latch has kept any
-	// merge from adding a write to the item in between.
+	// The low watermark (Floor) asserts that the state reflects every write up to that time.
+	// Reading it after the state is safe only because the item's latch is held, so no write can
+	// have been merged in between.
 	watermarks := s.watermarks.For(p.Group, p.Key.Token).forReport()
 	after := max(state.MaxHLC(), watermarks.Floor, p.Write.Context.MaxHLC(), s.watermarks.ClosedTimestamp(),
 		p.TimestampAbove)
@@ -250,7 +255,8 @@ func (s *Store) CheckLimits(before, after causal.State) error {
 	return nil
 }
 
-// applyPut adds the hint targets and writes the item if it changed.
+// applyPut adds hints for the owners in p.FallbackFor and p.HintTargets, and writes the item if its
+// state or its hints changed. since is the creation time of new hints.
 func (s *Store) applyPut(it *itemUpdate, p PutRequest, changed bool, since causal.HLC) (*commit, error) {
 	addTargets := func(nodes []NodeID, kind hintKind) error {
 		for _, node := range nodes {

@@ -125,9 +125,9 @@ func (k *Key) compare(o *Key) int {
 // createVersions computes the new state of each item, without staging it. The caller must hold
 // segments.mu for reading.
 //
-// If a timestamp falls into a new second, the open backup log segment is finished. The batch's
-// earlier timestamps then belong to a segment that accepts no more writes, so createVersions starts
-// over with new timestamps.
+// Continuous backup groups writes into one-second log segments. If a timestamp falls into a new
+// second, the open segment is finished. The batch's earlier timestamps then belong to a segment
+// that accepts no more writes, so createVersions starts over with new timestamps.
 func (s *Store) createVersions(clock *causal.Clock, items []*itemUpdate, puts []PutRequest) ([]BatchPutResult, error) {
 	results := make([]BatchPutResult, len(puts))
 	for {

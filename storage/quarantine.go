@@ -12,8 +12,8 @@ const (
 	// maxQuarantineBytes bounds the corrupt records that are kept for diagnosis. The oldest are
 	// evicted first.
 	maxQuarantineBytes = 64 << 20
-	// quarantineOverhead is the number of bytes added to each entry's size, to bound the number of
-	// small entries.
+	// quarantineEntryOverheadBytes is the number of bytes added to each entry's size, to bound the
+	// number of small entries.
 	quarantineOverhead = 1 << 10
 	quarantineKeySize  = 1 + 8 + 8
 )
@@ -23,10 +23,11 @@ const (
 // leafMaintenanceStripe, while the matching batch is built. It needs no rollback, because a failed
 // batch fails the store.
 type quarantineLog struct {
-	maxBytes     int64
-	entries      []quarantineEntry // oldest first
-	nextSeqNum   uint64
-	bytes        atomic.Int64
+	maxBytes   int64
+	entries    []quarantineEntry // oldest first
+	nextSeqNum uint64
+	bytes      atomic.Int64
+	// numDiscarded counts the records that were evicted, or were too large to save.
 	numDiscarded atomic.Int64
 }
 
@@ -80,7 +81,7 @@ func (q *quarantineLog) drop(bucket uint64) {
 	})
 }
 
-// load loads the list of entries during Open.
+// load reads the list of saved corrupt records during Open.
 func (q *Quarantine) load() error {
 	lower, upper := []byte{quarantinePrefix}, []byte{quarantinePrefix + 1}
 	err := q.engine.forEachValueSize(lower, upper, func(key []byte, size int) (bool, error) {

@@ -53,9 +53,9 @@ func (q *Quarantine) applyIsolate(ctx context.Context, key []byte, stripe int) (
 	}
 	itemKey, keyErr := DecodeKey(key)
 	if _, err := decodeRecord(key, value); value == nil || err == nil && keyErr == nil {
-		// The record is no longer corrupt, but its Merkle leaf may be wrong. A recount may have
-		// subtracted the corrupt record from the leaf. If a write then replaced the record without
-		// reading it, that write subtracted the record a second time.
+		// The record is no longer corrupt, but its Merkle leaf may be wrong, because the record's
+		// hash may have been subtracted from the leaf twice: once by a Recount that found the
+		// record corrupt, and again by a write that replaced the record without reading it.
 		return nil, false, q.trees.recomputeLeaf(ctx, leafIDForItem(key))
 	}
 	if err := q.engine.space.admit(len(key) + len(value)); err != nil {
@@ -81,7 +81,8 @@ func (q *Quarantine) applyIsolate(ctx context.Context, key []byte, stripe int) (
 	if err != nil {
 		return nil, false, errors.Join(err, b.Close())
 	}
-	leaf := leafIDForItem(key) // stage did not change the leaf
+	// Nothing staged above changes the Merkle leaf, so set it to the recomputed value here.
+	leaf := leafIDForItem(key)
 	if delta := actual.minus(q.engine.merkleLeaves.get(leaf)); delta != (Leaf{}) {
 		b.addLeafDelta(leaf, delta)
 	}

@@ -13,7 +13,7 @@ func bloomFiltersFitCache(items, cacheBytes int64) bool {
 	return items >= 0 && items <= cacheBytes/4*8/bloomBitsPerKey
 }
 
-// readForWrite reads one item with a pointReader.
+// readForWrite reads the record of an item that is about to be written and may not exist.
 func (e *engine) readForWrite(key []byte) ([]byte, error) {
 	r := pointReader{engine: e}
 	defer r.close()
@@ -40,8 +40,8 @@ func (r *pointReader) read(key []byte) ([]byte, error) {
 	return r.lookup(key)
 }
 
-// lookup is like read, but skips the key filter. It can therefore be called without the item's
-// latch.
+// lookup is like read, but does not consult the in-memory Bloom filter (keyFilter). Only that
+// filter requires the item's latch, so lookup can be called without the latch.
 func (r *pointReader) lookup(key []byte) (value []byte, err error) {
 	e := r.engine
 	allowSummary := r.allowSummary && e.summaries.inUse.Load()

@@ -53,11 +53,11 @@ type record struct {
 	// writes. Until Repair, the record is excluded from quorums and from its Merkle leaf, and Put
 	// rejects it.
 	quarantined bool
-	// unvoted is set if this node stored a linearizable item's version without accepting it in
-	// Paxos, so the version does not count as this node's vote. See
+	// storedWithoutVote is set if this node stored a linearizable item's version without accepting
+	// it in Paxos, so the version does not count as this node's vote. See
 	// register.Register.StoredWithoutVote.
 	unvoted bool
-	// isSummary is set if all values in state are omitted.
+	// isSummary is set if this is a copy of a large record without its values. See summary.go.
 	isSummary bool
 }
 
@@ -76,7 +76,7 @@ const (
 	// kindFallbackCopy means that this node stores the record only on the target's behalf, so the
 	// whole record counts against the hint quota.
 	kindFallbackCopy hintKind = 1
-	// kindReference means that this node stores the record anyway, so only the hint itself counts
+	// kindHintOnly means that this node stores the record anyway, so only the hint itself counts
 	// against the hint quota.
 	kindReference hintKind = 2
 )

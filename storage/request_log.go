@@ -23,6 +23,7 @@ type requestLog struct {
 	queue []loggedRequest // in the order of insertion, which is the order of eviction
 }
 
+// loggedItem holds the request IDs that the requestLog remembers for one item.
 type loggedItem struct {
 	actor causal.Actor
 	ids   map[causal.RequestID]struct{}
@@ -54,9 +55,9 @@ func (l *requestLog) add(before causal.State, v *causal.Version) {
 		}
 	}
 	if item != nil {
-		// Log the request IDs of the previous versions too. The new version may replace an expired
-		// one by request ID alone, without a version vector entry; see
-		// causal.State.historyReplacingExpired.
+		// Log the request IDs of the previous versions too, even those of other writers. lookup
+		// relies on the version vector to notice other writers, but an expired version can be
+		// replaced without leaving a vector entry. See causal.State.historyReplacingExpired.
 		for i := range before.Versions {
 			l.push(item, before.Versions[i].RequestID)
 		}

@@ -54,8 +54,8 @@ func (mt *MerkleTrees) Scrub(
 	}
 }
 
-// scrubStepEnd returns the last leaf of the step that starts at first, based on the leaves' item
-// counts.
+// scrubStepEnd returns the last Merkle leaf of the scrub step that starts at the leaf first, so
+// that the step covers about scrubStepItems items.
 func (mt *MerkleTrees) scrubStepEnd(bucket uint64, first int) int {
 	last := first
 	for items := int64(0); last < LeafCount-1 && last-first < scrubStepLeaves-1; last++ {

@@ -31,7 +31,8 @@ const (
 	// maxFinishedSegments bounds the finished segments that readers have not yet closed. At the
 	// limit, the open segment stays open and grows beyond one second.
 	maxFinishedSegments = 30
-	// maxSegmentEntries bounds the entries of all segments. An entry takes about 130 bytes.
+	// maxSegmentEntries bounds the item changes that all segments together track in memory. Each
+	// segmentEntry takes about 130 bytes.
 	maxSegmentEntries = 1 << 20
 	// maxRetainedRecordBytes limits the total size of the encoded records that segments keep in
 	// memory for the archiver (segmentEntry.record). It is enough for a second or two of writes.
@@ -47,10 +48,11 @@ type SegmentLog struct {
 	engine *engine
 
 	mu sync.RWMutex
-	// lastBoundary is the latest one-second boundary (causal.HLC.Boundary) that the log has passed.
-	// A write beyond the next boundary must call rotate first. It is 0 if segments are disabled.
+	// lastBoundary is the timestamp at which the last whole second ended (causal.HLC.Boundary), as
+	// of the last call to rotate. A write in a later second than the open segment must call rotate
+	// first. lastBoundary is 0 if segments are disabled.
 	lastBoundary atomic.Uint64
-	// maxUntimedLeafTime is the modification time to assume for a Merkle leaf that has none. Leaves
+	// defaultLeafModTime is the modification time to assume for a Merkle leaf that has none. Leaves
 	// store a modification time only while log segments are enabled, so a leaf without one was last
 	// written before they were enabled. The value is an upper bound on that moment, or 0 if
 	// segments are not enabled.
@@ -82,8 +84,9 @@ type Segment struct {
 	segmentLog *SegmentLog
 	snapshot   *pebble.Snapshot // the database at End
 	shards     [segmentShards]segmentShard
-	// needsScan is set if the segment's entries do not list all of its changes. Changes must then
-	// be found by scanning item timestamps, and cannot be attributed to a process.
+	// needsScan is set if the segment's entries do not list all of its changes, for example after a
+	// restart or above the entry limit. The changes must then be found by scanning item timestamps,
+	// which do not show which node process made a change.
 	needsScan atomic.Bool
 	// readMu is held for reading while the segment is in use, to keep it from being closed.
 	readMu sync.RWMutex
@@ -103,7 +106,8 @@ type segmentShard struct {
 type segmentEntry struct {
 	key   []byte
 	token uint64 // the key's token
-	// processID is the ID of the local or remote process that made the change.
+	// processID identifies the node process, local or remote, that made the change (see
+	// Store.ProcessID).
 	processID uint64
 	// extraState, if not nil, is a state that must be archived but may be missing from the
 	// snapshot. If an item was written and then removed within the segment, it is the item's last
@@ -139,9 +143,10 @@ func (sl *SegmentLog) Start(ctx context.Context, from causal.HLC) error {
 	if sl.openSegment == nil {
 		sl.openSegment = &Segment{From: from, segmentLog: sl}
 		sl.openSegment.needsScan.Store(true)
-		// An earlier process may have stored timestamps that are ahead of the clock. A snapshot
-		// must contain nothing newer than its boundary, so the first boundary must come after those
-		// timestamps. Ignore the wall clock, which may be wrong.
+		// Before a restart, the node may have stored timestamps that are ahead of the clock. A
+		// segment's database snapshot must contain nothing newer than the segment's end, so make
+		// the first segment end after those timestamps. Use the HLC, because the wall clock may be
+		// wrong.
 		sl.lastBoundary.Store(uint64(max(from, addMaxOffset(clock.Latest()).Boundary(), 1)))
 	}
 	return nil
@@ -205,7 +210,8 @@ func (sl *SegmentLog) closeAll() error {
 	return errors.Join(errs...)
 }
 
-// load loads SegmentLog.maxUntimedLeafTime during Open.
+// load reads the persisted defaultLeafModTime during Open. It is zero if backup log segments are
+// disabled.
 func (sl *SegmentLog) load() error {
 	b, err := sl.engine.readMeta(untimedLeavesKey)
 	if err == nil && len(b) == 8 {
@@ -255,16 +261,17 @@ func (sl *SegmentLog) rotate(h causal.HLC) {
 		return
 	}
 	if sl.openSegment.NeedsScan() {
-		// The first segment after a restart must cover the node's whole downtime, even if h is the
-		// timestamp of an old write. A restore from backup relies on this to detect data loss that
-		// a disk rollback would otherwise hide.
+		// This may be the first segment after a restart, and h may be the timestamp of an old
+		// write. Extend the segment to the present, so that it covers the node's whole downtime. A
+		// restore from backup relies on that to detect data loss that a disk rollback would
+		// otherwise hide.
 		h = max(h, sl.engine.clock.Load().Latest())
 	}
 	end := h.Boundary()
 	sl.lastBoundary.Store(uint64(end))
-	// Observe fails only if end is too far in the future. That can happen only when
-	// FinishOpenSegment calls rotate at shutdown, and nothing is written afterward. Any other
-	// boundary is behind the wall clock or a timestamp that the clock has seen.
+	// The error can be ignored. Observe fails only if end is too far in the future, and end is
+	// normally before the wall clock time or a timestamp that the clock has seen. The exception is
+	// the call from FinishOpenSegment at shutdown, after which nothing is written.
 	_ = sl.engine.clock.Load().Observe(end)
 	if len(sl.finished) == maxFinishedSegments {
 		return
@@ -278,8 +285,8 @@ func (sl *SegmentLog) rotate(h causal.HLC) {
 	sl.openSegment = next
 }
 
-// applyInSegment records b's changes in the open segment and calls apply. The segment cannot be
-// finished between the two steps.
+// applyInSegment records b's changes in the open backup log segment, and calls apply to write them
+// to Pebble. Holding sl.mu keeps the segment from being finished between the two steps.
 func (sl *SegmentLog) applyInSegment(b *batch, apply func() error) error {
 	if len(b.recordChanges) == 0 {
 		return apply()
@@ -296,8 +303,8 @@ func (sl *SegmentLog) applyInSegment(b *batch, apply func() error) error {
 	return apply()
 }
 
-// addEntry adds an entry for ch to the open segment. If this process made the change (own is true),
-// the entry retains the record, which the archiver will soon read.
+// addEntry records the change ch in the open backup log segment. If this process made the change
+// (own is true), it will soon archive the record, so the entry keeps the record in memory.
 func (sl *SegmentLog) addEntry(ch *recordChange, own bool) {
 	if ch.processID == 0 && ch.removedState == nil {
 		return
@@ -358,8 +365,8 @@ func (sl *SegmentLog) RecordState(k Key, state causal.State) {
 // scans for every item newer than From, and cannot filter by process.
 func (l *Segment) NeedsScan() bool { return l.needsScan.Load() }
 
-// HasNoChangesBy reports whether it is certain that no matching process made a change in the
-// segment. match selects processes by ID.
+// HasNoChangesBy reports whether the segment certainly contains no change by the node processes
+// that match selects by ID (see Store.ProcessID).
 func (l *Segment) HasNoChangesBy(match func(process uint64) bool) bool {
 	if l.needsScan.Load() {
 		return false
@@ -470,10 +477,11 @@ func (l *Segment) forEachItem(
 	return nil
 }
 
-// emitItem emits the states of one item, given all of the item's entries in the segment. It first
-// emits the item's record, taken from the last entry if possible and from the snapshot otherwise.
-// It then emits each entry's extraState. It reads the snapshot with a point lookup, because an
-// iterator is six times slower for scattered keys.
+// emitItem passes the states of one item to emit, given all of the item's entries in the segment.
+// It first emits the item's record, from the last entry if that has a copy and from the database
+// snapshot otherwise. It then emits the states that the snapshot may lack
+// (segmentEntry.extraState). It reads the snapshot with a point lookup, because an iterator is six
+// times slower for scattered keys.
 func (l *Segment) emitItem(entries []*segmentEntry, emit func(uint64, []byte, []byte) error) error {
 	key := entries[0].key
 	if last := entries[len(entries)-1]; last.record != nil {
@@ -568,7 +576,7 @@ func maxStoreTime(s causal.State) causal.HLC {
 }
 
 // changedLeaves returns the Merkle leaves written after the start of the segment, sorted by leaf
-// number. A leaf without a timestamp is assumed to have been written at maxUntimedLeafTime. A
+// number. A leaf without a timestamp is assumed to have been written at defaultLeafModTime. A
 // corrupt leaf is always included.
 func (l *Segment) changedLeaves(ctx context.Context) (out []leafID, err error) {
 	untimed := causal.HLC(l.segmentLog.maxUntimedLeafTime.Load())
@@ -615,8 +623,9 @@ func (l *Segment) sortedEntries() []*segmentEntry {
 }
 
 // nextTimestamp returns a timestamp for a new version, as requestTimestamp does, and ensures that
-// it falls within the open segment. The caller must hold sl.mu for reading. If the timestamp is
-// past a segment boundary, nextTimestamp releases the lock, finishes the open segment and retries.
+// it falls within the open backup log segment. The caller must hold sl.mu for reading. If the
+// timestamp is in a later second, nextTimestamp briefly releases the lock to start the next
+// segment, and retries.
 func (sl *SegmentLog) nextTimestamp(clock *causal.Clock, after causal.HLC, id causal.RequestID) (causal.HLC, error) {
 	for {
 		h, err := requestTimestamp(clock, after, id)

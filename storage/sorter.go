@@ -29,7 +29,7 @@ type Sorter struct {
 	bytes    int
 	buffer   []keyValue
 	numAdded uint64
-	runFiles []string // sorted runs
+	runFiles []string // paths of the sorted runs, one file per flushed buffer
 	// runWriter tracks the background write of the latest run, which overlaps with calls to Add.
 	runWriter errgroup.Group
 }

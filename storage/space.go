@@ -6,7 +6,8 @@ type spaceLevel int32
 const (
 	// spaceOK admits all writes.
 	spaceOK spaceLevel = iota
-	// spaceFull rejects writes to items. Small writes and removals continue, using the reserve.
+	// spaceFull means that only the disk reserve (the space that the store keeps free) is left.
+	// Writes to items are rejected. Small writes and removals continue, using the reserve.
 	spaceFull
 	// spaceCritical means that most of the reserve is used, possibly by another program. Hint
 	// updates are rejected too, and no compactions start, because they need space before they free
@@ -15,8 +16,8 @@ const (
 )
 
 // The default disk reserve (the space that the store keeps free) is 5% of the disk, clamped to
-// minReserve and maxReserve bytes. It is then raised to allow flushing all memtables, and capped at
-// a quarter of the disk.
+// minDiskReserveBytes and maxDiskReserveBytes bytes. It is then raised to allow flushing all
+// memtables, and capped at a quarter of the disk.
 const (
 	minReserve = 64 << 20
 	maxReserve = 1 << 30

@@ -26,11 +26,12 @@ type spaceMonitor struct {
 	configuredReserve uint64 // bytes to keep free; 0 selects automaticReserve
 	memTableBytes     uint64
 
-	ballast            *ballast
+	ballast *ballast
+	// level holds the current spaceLevel.
 	level              atomic.Int32
 	freeBytes          atomic.Uint64 // free bytes at the last poll
 	pollThresholdBytes atomic.Uint64 // estimated free space that triggers a poll; 0 if unknown
-	effectiveReserve   atomic.Uint64 // reserve at the last poll
+	effectiveReserve   atomic.Uint64 // bytes to keep free, as of the last poll
 	bytesSincePoll     atomic.Uint64 // bytes written since the last poll
 	rejectedWrites     atomic.Uint64
 	becameFull         atomic.Bool // the disk became full and tick has not yet reported it
@@ -68,7 +69,7 @@ func (w *spaceMonitor) reserveFor(u vfs.DiskUsage) uint64 {
 	return automaticReserve(u.TotalBytes, w.memTableBytes)
 }
 
-// poll measures free space and updates the level, treating extraBytes as already written.
+// poll measures free space and updates the spaceLevel, treating extraBytes as already written.
 func (w *spaceMonitor) poll(extraBytes uint64) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
@@ -94,7 +95,7 @@ func (w *spaceMonitor) poll(extraBytes uint64) {
 	w.setLevel(rule.nextLevel(spaceLevel(w.level.Load()), saturatingSub(u.AvailBytes, extraBytes), ballastMissing))
 }
 
-// setLevel sets the level and logs when writes stop or resume. The caller must hold mu.
+// setLevel sets the spaceLevel and logs when writes stop or resume. The caller must hold mu.
 func (w *spaceMonitor) setLevel(level spaceLevel) {
 	before := spaceLevel(w.level.Load())
 	w.level.Store(int32(level))
@@ -108,8 +109,8 @@ func (w *spaceMonitor) setLevel(level spaceLevel) {
 	}
 }
 
-// tick polls, and recreates the ballast if space allows. It returns true once each time the disk
-// becomes full.
+// tick measures free space, and recreates the ballast file (emergency disk space) if it fits. It
+// returns true once each time the disk becomes full.
 func (w *spaceMonitor) tick() (filled bool) {
 	w.poll(0)
 	switch spaceLevel(w.level.Load()) {
@@ -215,8 +216,8 @@ func (e *engine) watchSpace() {
 	}
 }
 
-// tickSpace polls the disk. When the disk becomes full, tickSpace uses the reserve to flush the
-// memtable, so that a restart on the full disk has little write-ahead log to replay.
+// checkDiskSpace polls the disk. When the disk becomes full, checkDiskSpace uses the reserve to
+// flush the memtable, so that a restart on the full disk has little write-ahead log to replay.
 func (e *engine) tickSpace() {
 	if err := e.dir.checkExists(); err != nil {
 		_ = e.health.fail(err)

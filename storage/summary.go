@@ -33,12 +33,14 @@ import (
 // writing the summary costs more than it saves in reads. See BenchmarkSummaries.
 const defaultMinSummarizedBytes = 4 << 10
 
-// summaryState tracks the summaries of a database.
+// summaryState tracks whether the database has valid summaries (large records without their
+// values).
 type summaryState struct {
 	// inUse is false if the database has no summaries, so that reads need not look for one.
 	inUse atomic.Bool
-	// previousMarker and currentMarker are the results of summaryMarker before and after this process
-	// opened the database.
+	// previousMarker and currentMarker are the results of summaryMarker before and after this
+	// process opened the database. The summaries are up to date only if the marker stored with them
+	// equals previousMarker.
 	previousMarker, currentMarker []byte
 }
 
@@ -66,8 +68,8 @@ func (e *engine) summaryMarker(dbDir string) ([]byte, error) {
 	return binary.BigEndian.AppendUint64(marker, uint64(e.opts.minSummarizedBytes)), nil
 }
 
-// loadSummaries runs during Open. It deletes all stored summaries if they may be stale (see
-// summaryMarker).
+// loadSummaries runs during Open. It deletes all summaries (copies of large records without their
+// values) if they may be stale, for example because an older release has opened the database.
 func (e *engine) loadSummaries() error {
 	start, end := []byte{summaryPrefix}, []byte{summaryPrefix + 1}
 	if found, err := e.hasKeys(start, end); err != nil || !found {

@@ -49,7 +49,7 @@ const (
 
 // appendOnlyFile identifies a write-ahead log or MANIFEST, and holds its length and checksum.
 type appendOnlyFile struct {
-	kind   byte // 'l': log, 'm': MANIFEST
+	kind   byte // 'l' for a write-ahead log, 'm' for a MANIFEST
 	number uint64
 	size   uint64
 	crc    uint32 // CRC-32C of the first size bytes
@@ -86,7 +86,7 @@ func (logFile appendOnlyFile) extend(b []byte) appendOnlyFile {
 type syncLog struct {
 	mu            sync.Mutex
 	files         []appendOnlyFile // most recently synced last
-	file          vfs.File         // nil until the first call to record
+	file          vfs.File         // the sync log itself; nil until the first call to record
 	unsyncedBytes uint64           // growth of the files since the sync log's last fsync
 	buf           []byte
 }

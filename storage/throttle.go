@@ -30,8 +30,8 @@ const (
 	maxDelayPerKiB = 10 * time.Millisecond
 	// maxWriteDelay limits the delay of one write or batch.
 	maxWriteDelay = 250 * time.Millisecond
-	// deadlineReserve keeps throttling from making a request time out. A delay always ends at least
-	// this long before the request's deadline, even if the request makes many writes.
+	// throttleDeadlineMargin keeps throttling from making a request time out. A delay always ends
+	// at least this long before the request's deadline, even if the request makes many writes.
 	deadlineReserve = 500 * time.Millisecond
 	// If no blob file rewrite has run for rewriteStarvedAfter, the throttle assumes that other
 	// compactions are crowding rewrites out.
@@ -40,7 +40,7 @@ const (
 
 // compactionBacklog describes the background work that the LSM tree needs.
 type compactionBacklog struct {
-	sublevels int // in L0
+	sublevels int // number of L0 sublevels
 	readAmp   int
 	// valueBytes is the size of all values in blob files. garbageBytes is the size of the obsolete
 	// values that are waiting for a blob file rewrite while Pebble is busy with other compactions.
@@ -72,9 +72,9 @@ func nextDelayPerKiB(current, elapsed time.Duration, backlog compactionBacklog) 
 // work, such as hints and repairs.
 type writeThrottle struct {
 	start       time.Time
-	lastSample  atomic.Int64 // time.Duration since start
-	delayPerKiB atomic.Int64 // time.Duration
-	totalDelay  atomic.Int64 // time.Duration, summed over all writes
+	lastSample  atomic.Int64 // when the backlog was last sampled, as a time.Duration since start
+	delayPerKiB atomic.Int64 // current delay per KiB written, as a time.Duration
+	totalDelay  atomic.Int64 // sum of the delays of all writes, as a time.Duration
 
 	sampling sync.Mutex // guards the fields below; only acquired with TryLock
 	// flushedBytes is the total size of the blob files that flushes had written as of the last

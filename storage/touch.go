@@ -61,10 +61,11 @@ func withHiddenSiblings(s causal.State, dots []causal.Dot) []causal.Dot {
 // they try another node.
 const staleTouchAge = 50 * time.Millisecond
 
-// isStaleTouch reports whether a TTL update that runs at time h must be rejected: its request ID is
-// older than staleTouchAge, and the item's TTL has been updated since the ID was generated. A retry
-// may already have completed the client's call, and this delayed attempt would override later
-// calls. A client that is still waiting starts over with a new request ID.
+// isStaleTouch reports whether a TTL update that runs at time h must be rejected. That is the case
+// if its request ID is older than staleTouchAge, and the item's TTL has been updated since the ID
+// was generated. The client may have completed this call through another node and then set a
+// different TTL, which this delayed attempt would overwrite. If the client is still waiting
+// instead, it retries with a new request ID.
 func isStaleTouch(state causal.State, id causal.RequestID, h causal.HLC) bool {
 	return state.LastTouched().Millis() >= id.Millis() && h.Millis()-id.Millis() > staleTouchAge.Milliseconds()
 }

@@ -53,8 +53,8 @@ type TransferProgress struct {
 	// LowWatermark is the source's low watermark when streaming began. GCThreshold is this node's
 	// GC threshold at the time of the checkpoint.
 	LowWatermark, GCThreshold causal.HLC
-	// Cursor is the last merged key in the form of LeafItem.Key, or nil. Done is set once all keys
-	// are merged.
+	// Cursor is the key of the last item that was received and stored, encoded like LeafItem.Key,
+	// or nil. Done is set once all items from Source are stored.
 	Cursor []byte
 	Done   bool
 }

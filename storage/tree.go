@@ -171,7 +171,7 @@ func (t *leafIndex) drop(bucket uint64) {
 // leafChange is a batch's change to one Merkle leaf.
 type leafChange struct {
 	leafID
-	delta, result Leaf // result is set when the batch is applied
+	delta, result Leaf // result is the leaf's value after adding delta; stageLeaves sets it
 }
 
 // addLeafDelta adds delta to the batch's change to Merkle leaf k.
@@ -208,9 +208,9 @@ func (e *engine) stageLeaves(b *batch) error {
 	return nil
 }
 
-// putLeaf adds a Merkle leaf to the batch. modifiedAt is its modification time, which is nonzero
-// only if backup log segments are enabled. Older releases treat a leaf with a timestamp as corrupt,
-// and recount it.
+// putLeaf adds a Merkle leaf to the batch. modifiedAt is its modification time, which continuous
+// backup uses to find changed items; it is zero unless backup log segments are enabled. Older
+// releases treat a leaf with a timestamp as corrupt, and recompute it from its items.
 func putLeaf(b *batch, k leafID, l Leaf, modifiedAt causal.HLC) error {
 	if l == (Leaf{}) {
 		return b.Delete(k.dbKey(), nil)
@@ -219,7 +219,8 @@ func putLeaf(b *batch, k leafID, l Leaf, modifiedAt causal.HLC) error {
 	if modifiedAt != 0 {
 		size += leafTimestampSize
 	}
-	op := b.SetDeferred(leafKeySize, size) // encode in place: every write updates a leaf
+	// Encode directly into the batch to avoid a copy, because every write updates a leaf.
+	op := b.SetDeferred(leafKeySize, size)
 	k.appendTo(op.Key[:0])
 	value := appendHeader(op.Value[:0], leafFormat)
 	value = merkle.AppendHashes(value, l.Hash)
@@ -239,8 +240,8 @@ func (e *engine) publishLeaves(b *batch) {
 	for i := range b.leafChanges {
 		e.merkleLeaves.set(b.leafChanges[i].leafID, b.leafChanges[i].result)
 	}
-	// Schedule purges only after the batch is visible. Otherwise a concurrent purge could scan the
-	// leaf, miss the item and clear the schedule.
+	// Schedule tombstone GC for the leaves only after the batch is visible. Otherwise a concurrent
+	// Purge could take a leaf off the schedule and scan it without seeing the new tombstone.
 	for i := range b.recordChanges {
 		e.merkleLeaves.schedulePurge(leafIDForItem(b.recordChanges[i].key()), b.recordChanges[i].purgeableAt)
 	}
@@ -314,8 +315,8 @@ func decodeLeaf(key, value []byte) (k leafID, l Leaf, modifiedAt causal.HLC, err
 	return k, Leaf{sums[0], int64(binary.BigEndian.Uint64(body[merkle.HashSize:]))}, modifiedAt, nil
 }
 
-// markCleanShutdown records a clean shutdown, so that the next start need not recount the leaves.
-// The store must have no other users.
+// markCleanShutdown records a clean shutdown, so that the next start need not recompute the Merkle
+// leaves from their items. No other operation may be in flight.
 func (mt *MerkleTrees) markCleanShutdown() error {
 	if mt.needsRecount.Load() {
 		return nil
@@ -373,7 +374,7 @@ func (r LeafRange) bounds(kind byte) (lower, upper []byte) {
 	return lower, prefixEnd(binary.BigEndian.AppendUint16(bucketPrefix(kind, r.Bucket), uint16(r.Last)))
 }
 
-// stripes returns the sorted stripes whose latches cover the leaves of r.
+// stripes returns the sorted indexes of the lock stripes that guard the Merkle leaves of r.
 func (r LeafRange) stripes() []int {
 	return sortedStripes(min(r.Last-r.First+1, stripeCount), func(i int) uint64 {
 		return uint64(r.First+i) << (64 - LeafBits)

@@ -29,7 +29,7 @@ func (s *Store) Usage(bucket uint64) (Usage, error) {
 	defer s.engine.ops.exit()
 	u := Usage{Items: s.engine.merkleLeaves.countItems(bucket)}
 	if u.Items <= 0 {
-		return Usage{}, nil // an incorrect leaf can have a negative count
+		return Usage{}, nil // the count can be negative until Recount corrects the Merkle leaves
 	}
 	items, size := 0, 0
 	end := prefixEnd(bucketPrefix(itemPrefix, bucket))

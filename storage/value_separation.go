@@ -66,7 +66,7 @@ func (s *valueSeparation) isPaused() bool {
 	return until != nil && time.Now().Before(*until)
 }
 
-// idleFor reports whether blob file rewrites are allowed, but none has run for d.
+// rewritesIdleFor reports whether blob file rewrites are allowed, but none has run for d.
 func (s *valueSeparation) idleFor(d time.Duration) bool {
 	ended := s.lastRewriteEnd.Load()
 	return !s.isPaused() && !s.isRewriting.Load() && (ended == nil || time.Since(*ended) >= d)

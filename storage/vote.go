@@ -172,21 +172,21 @@ func (acc *Acceptor) storeRegister(it *itemUpdate, r *register.Register[causal.S
 }
 
 // isUnvotedAfterMerge reports whether the state that a merge produced must be stored without
-// counting as this node's Paxos vote (see record.unvoted).
+// counting as this node's Paxos vote (see record.storedWithoutVote).
 func (acc *Acceptor) isUnvotedAfterMerge(it *itemUpdate, m *MergeRequest) (unvoted bool, err error) {
 	r, err := acc.loadRegister(it)
 	if err != nil {
 		return false, err
 	}
 	next := register.Register[causal.State]{Accepted: stateBallot(it.new.state), Value: it.new.state}
-	// If the ballot went down, the merge dropped the local version because another replica has
-	// already purged it. Keep only the promise.
+	// If the merge lowered the accepted ballot, it dropped the local version, which another replica
+	// has already garbage-collected. Clear the register's accepted value, but keep its promise.
 	if next.Accepted.Compare(r.Accepted) < 0 {
 		r = register.Register[causal.State]{Promised: r.Promised}
 	}
 	cutoff := uint64(acc.watermarks.writeCutoff(m.Group, m.Key.Token, m.SenderProcessID))
 	if acc.watermarks.For(m.Group, m.Key.Token).Rebuilding {
-		cutoff = math.MaxUint64 // promises may have been lost
+		cutoff = math.MaxUint64 // a rebuilding replica may have lost promises, so it must not vote
 	}
 	r.Learn(next, cutoff)
 	return r.StoredWithoutVote, nil

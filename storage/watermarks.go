@@ -27,21 +27,22 @@ type Watermarks struct {
 	// GCThreshold is the tombstone GC threshold. Tombstones and causal history up to this time may
 	// have been purged, so an older write may have been deleted or overwritten without a trace.
 	//
-	// If Rebuilding is set or the threshold exceeds LowWatermark, the purge happened on other
-	// replicas and not here. The threshold then keeps this replica from accepting old versions from
-	// peers that are unaware of the purge.
+	// If Rebuilding is set or the threshold exceeds LowWatermark, only other replicas have purged
+	// that far. The threshold then keeps this replica from accepting old, possibly deleted versions
+	// from peers that are unaware of the purge.
 	GCThreshold causal.HLC
 	// Rebuilding is set if the replica may have lost writes of any age. It is then excluded from
 	// quorums.
 	Rebuilding bool
 }
 
-// forMerge returns the watermarks that apply when an incoming state is merged.
+// forMerge returns the watermarks that apply when an incoming state is merged. The result has no
+// versions, only the low watermark (Floor) and the tombstone GC threshold (PurgeLevel).
 func (c Watermarks) forMerge() causal.State {
 	return causal.State{Floor: c.LowWatermark, PurgeLevel: c.GCThreshold}
 }
 
-// forReport returns the watermarks to attach to a state that is sent to another node.
+// forSending returns the watermarks to attach to a state that is sent to another node.
 func (c Watermarks) forReport() causal.State {
 	if c.Rebuilding {
 		return causal.State{}
@@ -56,7 +57,8 @@ func (c Watermarks) empty() bool { return c == Watermarks{Group: c.Group, Partit
 // published.
 type watermarkTable struct {
 	partitionBits int // log2 of the number of partitions
-	byPartition   map[[2]int]Watermarks
+	// byPartition is keyed by {replication group, partition}.
+	byPartition map[[2]int]Watermarks
 }
 
 func (t *watermarkTable) set(c Watermarks) {
@@ -284,9 +286,10 @@ func (ws *WatermarkStore) writeCutoff(group int, token, from uint64) causal.HLC 
 	return max(ws.ClosedTimestamp(), ws.engine.segments.archiveCutoff(from), ws.For(group, token).GCThreshold)
 }
 
-// purgeCutoff returns the highest timestamp whose tombstones may be purged in a partition. That is
-// causal.PurgeBefore, capped at the timestamp up to which the backup archive is complete. It
-// returns zero while the partition is rebuilding.
+// purgeCutoff returns the highest timestamp whose tombstones may be purged in a partition. The
+// cutoff trails the GC threshold by a safety margin (see causal.PurgeBefore), and never exceeds the
+// timestamp up to which the backup archive is complete. It is zero while the partition is
+// rebuilding.
 func (ws *WatermarkStore) purgeCutoff(c Watermarks) causal.HLC {
 	clock := ws.engine.clock.Load()
 	if clock == nil || c.Rebuilding {
