@@ -83,7 +83,7 @@ func (s *Store) applyDrop(ctx context.Context, bucket uint64, indexes []int) (c 
 			}
 		}
 		if h, err := decodeHint(key, value); err == nil {
-			s.items.hintUsage.apply(hintUsageDelta{target: h.Target, items: -1, bytes: -h.QuotaBytes})
+			s.items.hintUsage.apply(hintUsageDelta{target: h.Target, numHints: -1, bytes: -h.QuotaBytes})
 		}
 		return true, b.Delete(key, nil)
 	})

@@ -18,7 +18,7 @@ const (
 	// shorter difference can arise with only one client: if the client switches coordinators, its
 	// second write can overtake the replication of its first. A replica cannot distinguish that
 	// from a conflict.
-	minDivergence = time.Second
+	minDivergenceDuration = time.Second
 )
 
 // Conflict describes a lost update: last-write-wins discarded a version in favor of a write that
@@ -128,7 +128,7 @@ func detectConflict(old *record, m *MergeRequest, gcThreshold causal.HLC, now ti
 	if overwrite == causal.OverwriteSeen || noDataLost || loser.Dot.HLC <= gcThreshold {
 		return Conflict{}, false
 	}
-	overdue := causal.NewHLC(now.Add(-minDivergence).UnixMilli(), 0)
+	overdue := causal.NewHLC(now.Add(-minDivergenceDuration).UnixMilli(), 0)
 	hasOverdueHint := slices.ContainsFunc(old.hintTargets, func(t hintTarget) bool { return t.createdAt < overdue })
 	switch {
 	case localWins:

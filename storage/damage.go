@@ -27,7 +27,7 @@ type corruptKeySet struct {
 	keys map[string]struct{}
 	wake chan struct{} // signaled by add; capacity 1
 	// sawCorruption is set once this process has found a corrupt record.
-	everAdded atomic.Bool
+	sawCorruption atomic.Bool
 }
 
 func newCorruptKeySet() *corruptKeySet {
@@ -36,7 +36,7 @@ func newCorruptKeySet() *corruptKeySet {
 
 // add records a copy of key, unless the set is full, and signals wake.
 func (d *corruptKeySet) add(key []byte) {
-	d.everAdded.Store(true)
+	d.sawCorruption.Store(true)
 	d.mu.Lock()
 	if len(d.keys) < maxCorruptKeys {
 		d.keys[string(key)] = struct{}{}
@@ -125,7 +125,7 @@ func (t *itemTable) loadAllowQuarantined(k Key, read readFunc) (*itemUpdate, err
 		return it, err
 	}
 	it = &itemUpdate{key: k, dbKey: AppendKey(nil, k), exists: true}
-	if it.old, err = t.readQuarantinedRecord(it.dbKey); err != nil {
+	if it.old, err = t.readRecordAllowQuarantined(it.dbKey); err != nil {
 		return nil, err
 	}
 	it.new = it.old
@@ -155,7 +155,7 @@ func (t *itemTable) loadForBatch(seen map[string]*itemUpdate, k Key, read readFu
 
 // readRecordAllowQuarantined reads a possibly quarantined record. It bypasses the cache, which
 // holds no such records.
-func (t *itemTable) readQuarantinedRecord(dbKey []byte) (record, error) {
+func (t *itemTable) readRecordAllowQuarantined(dbKey []byte) (record, error) {
 	value, err := t.engine.read(dbKey)
 	if err != nil || value == nil {
 		return record{}, err
@@ -209,7 +209,7 @@ func (q *Quarantine) applyRepair(m *RepairRequest) (*commit, error) {
 	// omitted it while it was quarantined.
 	it.processID = q.engine.processID
 	if m.Policy == causal.Linear {
-		it.new.unvoted = len(it.new.state.Versions) > 0
+		it.new.storedWithoutVote = len(it.new.state.Versions) > 0
 		err := errors.Join(q.engine.upgradeFormatForLinearizable(), q.promises.load(it),
 			q.promises.promiseAboveAllClocks(it))
 		if err != nil {

@@ -40,7 +40,7 @@ func keepAll(fs *vfs.MemFS) *vfs.MemFS {
 func blockFlushes(mem *vfs.MemFS) (fs vfs.FS, letGo func()) {
 	gate := make(chan struct{})
 	return errorfs.Wrap(mem, errorfs.InjectorFunc(func(op errorfs.Op) error {
-		if op.Kind == errorfs.OpCreate && isTable(op.Path) {
+		if op.Kind == errorfs.OpCreate && isSSTableOrBlob(op.Path) {
 			<-gate
 		}
 		return nil

@@ -13,14 +13,14 @@ import (
 func TestDirectoryDeletedWhileOpen(t *testing.T) {
 	dir := filepath.Join(t.TempDir(), "data")
 	s := open(t, vfs.Default, func(o *Options) { o.Dir = dir })
-	s.engine.tickSpace()
+	s.engine.checkDiskSpace()
 	if err := s.Err(); err != nil {
 		t.Fatal(err)
 	}
 	if err := os.Rename(dir, dir+".moved"); err != nil {
 		t.Fatal(err)
 	}
-	s.engine.tickSpace()
+	s.engine.checkDiskSpace()
 	if err := s.Err(); err == nil || !strings.Contains(err.Error(), "deleted or moved") {
 		t.Errorf("the store goes on: %v", err)
 	}

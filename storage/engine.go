@@ -38,11 +38,11 @@ type engine struct {
 	// processID is a random ID for this run of the process. Each record stores the ID of the
 	// process that generated the record's actor (its writer ID in version vectors). After a
 	// restart, the IDs differ, so the actor is not reused. See ActorAllocator.assignActor.
-	processID   uint64
-	randMu      sync.Mutex
-	stripes     *stripes
-	corruptKeys *corruptKeySet
-	recordLoads *semaphore.Weighted // enforces Options.RecordLoadBytes
+	processID       uint64
+	randMu          sync.Mutex
+	stripes         *stripes
+	corruptKeys     *corruptKeySet
+	largeReadMemory *semaphore.Weighted // enforces Options.RecordLoadBytes
 
 	// The commit pipeline updates the following structures whenever it applies a batch.
 	cache        *itemCache
@@ -67,7 +67,7 @@ func openEngine(o Options) (*engine, error) {
 	}
 	e := &engine{
 		health: newHealth(o.Logger), opts: o, dir: dir, space: newSpaceMonitor(o),
-		stripes: newStripes(), corruptKeys: newCorruptKeySet(), recordLoads: semaphore.NewWeighted(o.RecordLoadBytes),
+		stripes: newStripes(), corruptKeys: newCorruptKeySet(), largeReadMemory: semaphore.NewWeighted(o.RecordLoadBytes),
 		cache: newCache(o.ItemCacheBytes), merkleLeaves: newLeafIndex(),
 		ops: newOpTracker(), commits: make(chan *commit, commitQueueSize),
 		syncLoopDone: make(chan struct{}), watchSpaceDone: make(chan struct{}),
@@ -83,7 +83,7 @@ func openEngine(o Options) (*engine, error) {
 	}
 	if reportsDiskUsage {
 		// Create the ballast file now, because the disk may fill up as soon as requests arrive.
-		e.tickSpace()
+		e.checkDiskSpace()
 		go e.watchSpace()
 	} else {
 		close(e.watchSpaceDone)

@@ -159,7 +159,7 @@ func loadUntilFailure(t *testing.T, s *testStore) map[string]bool {
 func TestFailedFlushLetsWritersGo(t *testing.T) {
 	mem := vfs.NewMem()
 	f := &faults{choose: func(op errorfs.Op) bool {
-		return isTable(op.Path) &&
+		return isSSTableOrBlob(op.Path) &&
 			op.Kind.ReadOrWrite() == errorfs.OpIsWrite
 	}}
 	s := open(t, errorfs.Wrap(mem, f))
@@ -254,7 +254,7 @@ func damageTables(t *testing.T, mem *vfs.MemFS) {
 	names, err := mem.List("/data/node/" + databaseDir)
 	must(t, err)
 	for _, name := range names {
-		if isTable(name) {
+		if isSSTableOrBlob(name) {
 			f, err := mem.OpenReadWrite("/data/node/"+databaseDir+"/"+name, vfs.WriteCategoryUnspecified)
 			must(t, err)
 			_, err = f.WriteAt([]byte{0xA5, 0x5A}, 40)

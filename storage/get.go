@@ -36,7 +36,7 @@ func (s *Store) StartGet(k Key, maxBytes int) (state causal.State, unvoted bool,
 	}
 	defer s.engine.ops.exit()
 	r, c, err := s.items.readRecord(k, func(key []byte) ([]byte, error) { return s.engine.readUpTo(key, maxBytes) })
-	return r.state, r.unvoted, c, err
+	return r.state, r.storedWithoutVote, c, err
 }
 
 // StartGetDigest is like StartGet, but returns only the digest of the state.
@@ -62,7 +62,7 @@ func (s *Store) GetCached(k Key, digestOnly bool) (state causal.State, digest ca
 	defer s.engine.ops.exit()
 	key := AppendKey(make([]byte, 0, 128), k)
 	ent, _, ok := s.engine.cache.get(stripeIndex(k.Token), key, digestOnly)
-	if ok = ok && !ent.unvoted(); !ok || digestOnly {
+	if ok = ok && !ent.storedWithoutVote(); !ok || digestOnly {
 		return state, ent.digest, s.engine.pendingCommit(k), ok
 	}
 	r, err := decodeItem(key, ent.value())

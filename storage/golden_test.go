@@ -12,14 +12,14 @@ import (
 // reads the old one.
 func TestGolden(t *testing.T) {
 	k := Key{Bucket: 0x0102030405060708, Token: 0xF0F1F2F3F4F5F6F7, Partition: []byte("a\x00b"), Sort: []byte("s")}
-	r := record{actorProcessID: 1, actor: 2, hintTargets: []hintTarget{{node: node(9), kind: kindReference,
+	r := record{actorProcessID: 1, actor: 2, hintTargets: []hintTarget{{node: node(9), kind: kindHintOnly,
 		createdAt: 3, epoch: 300}}}
 	r.state = causal.State{Versions: []causal.Version{{
 		Dot:       causal.Dot{Actor: 2, HLC: 7},
 		RequestID: causal.RequestID{1},
 		Value:     []byte("value"),
 	}}}
-	late := record{unvoted: true, state: causal.State{Versions: []causal.Version{{
+	late := record{storedWithoutVote: true, state: causal.State{Versions: []causal.Version{{
 		Dot: causal.Dot{Actor: 2, HLC: 7}, Tombstone: true, Paxos: &causal.PaxosMeta{Ballot: causal.Ballot{Number: 3,
 			Actor: 4}},
 	}}}}
@@ -39,7 +39,7 @@ func TestGolden(t *testing.T) {
 		"promise": {appendPromise(nil, promiseKey(dbKey), causal.Ballot{Number: 5, Actor: 6}),
 			"01afe4943d00000000000000050000000000000006"},
 		"hint":  {hint, "680900000000000000000000000000000900000000000000030102030405060708f0f1f2f3f4f5f6f76100ff620001730001"},
-		"value": {appendHintValue(nil, hint, kindReference, 300, 1000), "01644fa7e202ac02e807"},
+		"value": {appendHintValue(nil, hint, kindHintOnly, 300, 1000), "01644fa7e202ac02e807"},
 		"note": {appendSyncLog(nil, []appendOnlyFile{{kind: 'l', number: 12, size: 300, crc: 7}}),
 			"018a1bed996c000000000000000c000000000000012c00000007" + strings.Repeat("00", 15*syncLogEntrySize)},
 	} {

@@ -95,6 +95,6 @@ func (hs *HintStore) deleteOrphan(b *batch, h *Hint) error {
 	if err != nil {
 		return &CorruptRecordError{Key: key, What: "hint", Err: err}
 	}
-	hs.items.hintUsage.apply(hintUsageDelta{target: h.Target, items: -1, bytes: -stored.QuotaBytes})
+	hs.items.hintUsage.apply(hintUsageDelta{target: h.Target, numHints: -1, bytes: -stored.QuotaBytes})
 	return b.Delete(key, nil)
 }

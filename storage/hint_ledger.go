@@ -21,7 +21,7 @@ type hintUsage struct {
 // is set and the change would exceed a quota, tryApply rejects all the changes in the same call.
 type hintUsageDelta struct {
 	target       NodeID
-	items        int64
+	numHints     int64
 	bytes        int64
 	enforceQuota bool
 }
@@ -65,7 +65,7 @@ func (l *hintUsage) apply(e hintUsageDelta) {
 
 func (l *hintUsage) add(e hintUsageDelta) {
 	a := l.targets[e.target]
-	a.Target, a.Items, a.Bytes = e.target, a.Items+e.items, a.Bytes+e.bytes
+	a.Target, a.Items, a.Bytes = e.target, a.Items+e.numHints, a.Bytes+e.bytes
 	l.targets[e.target] = a
 	if a.Items == 0 {
 		delete(l.targets, e.target)

@@ -14,7 +14,7 @@ func (hs *HintStore) loadUsage() error {
 			hs.engine.logger.Warn("corrupt hint", "key", key, "error", err)
 			return true, hs.restoreCorruptHint(slices.Clone(key))
 		}
-		hs.items.hintUsage.apply(hintUsageDelta{target: h.Target, items: 1, bytes: h.QuotaBytes})
+		hs.items.hintUsage.apply(hintUsageDelta{target: h.Target, numHints: 1, bytes: h.QuotaBytes})
 		return true, nil
 	})
 }
@@ -39,7 +39,7 @@ func (hs *HintStore) restoreCorruptHint(key []byte) error {
 	if i, isTarget := it.old.findTarget(h.Target); isTarget && it.old.hintTargets[i].createdAt == h.CreatedAt {
 		t := it.old.hintTargets[i]
 		hs.items.hintUsage.apply(hintUsageDelta{
-			target: t.node, items: 1, bytes: hintCharge(t.kind, it.dbKey, it.old.state.Size()),
+			target: t.node, numHints: 1, bytes: hintQuotaBytes(t.kind, it.dbKey, it.old.state.Size()),
 		})
 		err = b.Set(key, it.hintValue(key, t, it.old.state), nil)
 	} else {

@@ -77,7 +77,7 @@ func decodeHint(key, value []byte) (Hint, error) {
 	if len(b) == 0 {
 		return Hint{}, errTruncated
 	}
-	if h.kind = hintKind(b[0]); h.kind != kindFallbackCopy && h.kind != kindReference {
+	if h.kind = hintKind(b[0]); h.kind != kindFallbackCopy && h.kind != kindHintOnly {
 		return Hint{}, fmt.Errorf("unknown hint type %d", h.kind)
 	}
 	if h.Epoch, b, err = decodeUvarint(b[1:]); err != nil {
@@ -114,7 +114,7 @@ func prefixEnd(prefix []byte) []byte {
 // hintQuotaBytes returns how many bytes of the hint quota one hint uses. The result includes
 // stateBytes, the size of the item, if this node stores the item only as a fallback for the hint's
 // target (kindFallbackCopy).
-func hintCharge(kind hintKind, key []byte, stateBytes int) int64 {
+func hintQuotaBytes(kind hintKind, key []byte, stateBytes int) int64 {
 	charge := int64(len(key)) + hintOverheadBytes
 	if kind == kindFallbackCopy {
 		charge += int64(stateBytes)

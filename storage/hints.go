@@ -100,7 +100,7 @@ func (hs *HintStore) ItemState(ctx context.Context, h Hint) (causal.State, bool,
 	// A quarantined (corrupt) item still accepts writes from other nodes. Those writes must be
 	// handed off too, so read the record despite the quarantine.
 	if errors.Is(err, errQuarantined) {
-		r, err = hs.items.readQuarantinedRecord(AppendKey(nil, h.Key))
+		r, err = hs.items.readRecordAllowQuarantined(AppendKey(nil, h.Key))
 		c = hs.engine.pendingCommit(h.Key)
 	}
 	if err == nil {
@@ -136,7 +136,7 @@ func (hs *HintStore) Add(ctx context.Context, k Key, target NodeID, epoch uint64
 		if err != nil || !it.exists {
 			return nil, err
 		}
-		changed, err := it.addHintTarget(target, kindReference, clock.Latest(), epoch)
+		changed, err := it.addHintTarget(target, kindHintOnly, clock.Latest(), epoch)
 		if err != nil {
 			return nil, err
 		}

@@ -89,7 +89,7 @@ func TestStoreHint(t *testing.T) {
 	must(t, s.HintStore().Add(ctx, k, node(1), 2))
 	must(t, s.HintStore().Add(ctx, k, node(1), 9))
 	hints := s.hints(t, node(1))
-	if len(hints) != 1 || hints[0].CreatedAt != since || hints[0].Epoch != 2 || hints[0].kind != kindReference {
+	if len(hints) != 1 || hints[0].CreatedAt != since || hints[0].Epoch != 2 || hints[0].kind != kindHintOnly {
 		t.Fatalf("got %+v", hints)
 	}
 	if !s.mustAck(t, hints[0], s.get(t, k).Digest(), false) {
@@ -302,7 +302,7 @@ func TestDropManyHints(t *testing.T) {
 	const n = 2*dropHintBatchSize + 5
 	for i := range n {
 		k := appendHintKey(nil, node(1), causal.HLC(i), bucketKey(uint64(7+i%2), "p", ""))
-		must(t, b.Set(k, appendHintValue(nil, k, kindReference, 1, 10), nil))
+		must(t, b.Set(k, appendHintValue(nil, k, kindHintOnly, 1, 10), nil))
 	}
 	_, err := s.engine.apply(b, false)
 	must(t, err)
@@ -341,7 +341,7 @@ func TestCorruptHint(t *testing.T) {
 	s.checkLedger(t)
 	// A hint that lost its record is swept when somebody tries to settle it.
 	s.raw(t, nothing, appendHintValue(nil, nothing, kindFallbackCopy, 1, 500))
-	s.items.hintUsage.apply(hintUsageDelta{target: node(1), items: 1, bytes: 500})
+	s.items.hintUsage.apply(hintUsageDelta{target: node(1), numHints: 1, bytes: 500})
 	if !s.mustAck(t, s.hints(t, node(1))[0], causal.Digest{}, true) || len(s.hints(t, node(1))) != 3 {
 		t.Error("not swept")
 	}

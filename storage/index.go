@@ -134,7 +134,7 @@ func (is *IndexStore) replace(ctx context.Context, id IndexID, next *localIndex)
 		}
 		// Remove the old index from memory before deleting its entries. A concurrent call to
 		// Entries then notices that the index is gone, instead of returning an incomplete result.
-		is.publish(id.Bucket, indexes)
+		is.setBucketIndexes(id.Bucket, indexes)
 		return is.engine.apply(b, true, all...)
 	}, all...)
 }
@@ -149,7 +149,7 @@ func (is *IndexStore) stageNewIndex(b *batch, ix *localIndex) error {
 }
 
 // setBucketIndexes replaces the in-memory list of a bucket's indexes.
-func (is *IndexStore) publish(bucket uint64, indexes []*localIndex) {
+func (is *IndexStore) setBucketIndexes(bucket uint64, indexes []*localIndex) {
 	next := map[uint64][]*localIndex{}
 	maps.Copy(next, is.all())
 	if next[bucket] = indexes; len(indexes) == 0 {

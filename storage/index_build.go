@@ -63,9 +63,9 @@ func (is *IndexStore) update(ctx context.Context, ix *localIndex, keys []Key, fi
 // expectedEntries reads an item and returns the index entries that the item should have, and the size
 // of its state. It bypasses the item cache, so that a scan does not evict hot items. The caller
 // must hold the item's latch.
-func (is *IndexStore) expectedEntries(ix *localIndex, k Key) (entries entryKeys, size int, err error) {
+func (is *IndexStore) expectedEntries(ix *localIndex, k Key) (entries indexEntryKeys, size int, err error) {
 	dbKey := AppendKey(nil, k)
-	r, err := is.items.readQuarantinedRecord(dbKey)
+	r, err := is.items.readRecordAllowQuarantined(dbKey)
 	return ix.entryKeysFor(dbKey, r.state), r.state.Size(), err
 }
 
@@ -92,7 +92,7 @@ func (is *IndexStore) BuildStep(ctx context.Context, id IndexID) (items int, pro
 		return 0, 0, err
 	}
 	err = is.update(ctx, ix, chunk.keys, func(b *batch) error {
-		var changes entryChanges
+		var changes indexEntryChanges
 		for _, k := range chunk.keys {
 			entries, _, err := is.expectedEntries(ix, k)
 			if err != nil {

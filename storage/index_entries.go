@@ -24,9 +24,9 @@ const (
 )
 
 // indexEntryKeys is a sorted set of database keys of index entries.
-type entryKeys [][]byte
+type indexEntryKeys [][]byte
 
-func (keys entryKeys) has(key []byte) bool {
+func (keys indexEntryKeys) has(key []byte) bool {
 	_, found := slices.BinarySearchFunc(keys, key, bytes.Compare)
 	return found
 }
@@ -35,7 +35,7 @@ func (keys entryKeys) has(key []byte) bool {
 // the state s. Every sibling's value is indexed, even if it has expired. If a transaction has
 // locked the item, the value that the transaction plans to write is indexed too. That value becomes
 // current as soon as the transaction commits, before this record is updated.
-func (ix *localIndex) entryKeysFor(dbKey []byte, s causal.State) (keys entryKeys) {
+func (ix *localIndex) entryKeysFor(dbKey []byte, s causal.State) (keys indexEntryKeys) {
 	add := func(value []byte) {
 		var buf [128]byte
 		if term, ok := ix.definition.AppendTerm(buf[:0], value); ok {
@@ -54,11 +54,11 @@ func (ix *localIndex) entryKeysFor(dbKey []byte, s causal.State) (keys entryKeys
 
 // indexEntryChanges holds the keys of the index entries to delete and to add when an item is
 // written.
-type entryChanges struct{ deleted, added [][]byte }
+type indexEntryChanges struct{ deleted, added [][]byte }
 
 // changesFor returns the index entries to delete and to add when an item's new record replaces its
 // old one. It returns nil if the bucket has no index. The caller must hold the item's latch.
-func (is *IndexStore) changesFor(it *itemUpdate) (*entryChanges, error) {
+func (is *IndexStore) changesFor(it *itemUpdate) (*indexEntryChanges, error) {
 	indexes := is.all()[it.key.Bucket]
 	if len(indexes) == 0 {
 		return nil, nil
@@ -70,7 +70,7 @@ func (is *IndexStore) changesFor(it *itemUpdate) (*entryChanges, error) {
 			return nil, err
 		}
 	}
-	c := new(entryChanges)
+	c := new(indexEntryChanges)
 	for _, ix := range indexes {
 		before, after := ix.entryKeysFor(it.dbKey, old.state), ix.entryKeysFor(it.dbKey, it.new.state)
 		c.deleted, c.added = appendDifference(c.deleted, before, after), appendDifference(c.added, after, before)
@@ -78,7 +78,7 @@ func (is *IndexStore) changesFor(it *itemUpdate) (*entryChanges, error) {
 	return c, nil
 }
 
-func appendDifference(dst [][]byte, keys, except entryKeys) [][]byte {
+func appendDifference(dst [][]byte, keys, except indexEntryKeys) [][]byte {
 	for _, key := range keys {
 		if !except.has(key) {
 			dst = append(dst, key)
@@ -88,7 +88,7 @@ func appendDifference(dst [][]byte, keys, except entryKeys) [][]byte {
 }
 
 // stage adds the changes to b. c may be nil.
-func (c *entryChanges) stage(b *batch) (err error) {
+func (c *indexEntryChanges) stage(b *batch) (err error) {
 	if c == nil {
 		return nil
 	}

@@ -118,7 +118,7 @@ func (is *IndexStore) stageMissingEntries(b *batch, ix *localIndex, k Key) error
 	if err != nil {
 		return ignoreCorruptRecord(err)
 	}
-	var changes entryChanges
+	var changes indexEntryChanges
 	for _, key := range entries {
 		value, err := is.engine.read(key)
 		if err != nil {
@@ -160,7 +160,7 @@ func (is *IndexStore) deleteIfStale(ctx context.Context, ix *localIndex, entry [
 	_, rangeKey, _ := ix.definition.SplitEntry(entry)
 	k, keyErr := DecodeRangeKey(ix.id.Bucket, rangeKey)
 	err = is.repair(ctx, ix, []Key{k}, func(b *batch) (err error) {
-		var want entryKeys
+		var want indexEntryKeys
 		if keyErr == nil {
 			want, size, err = is.expectedEntries(ix, k)
 		}

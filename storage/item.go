@@ -182,19 +182,19 @@ func (it *itemUpdate) hintUsageDeltas(quotaTargets []NodeID) []hintUsageDelta {
 	before, after := it.old.state.Size(), it.new.state.Size()
 	for _, t := range it.new.hintTargets {
 		e := hintUsageDelta{
-			target: t.node, items: 1, bytes: hintCharge(t.kind, it.dbKey, after),
+			target: t.node, numHints: 1, bytes: hintQuotaBytes(t.kind, it.dbKey, after),
 			enforceQuota: t.kind == kindFallbackCopy && slices.Contains(quotaTargets, t.node),
 		}
 		if i, found := it.old.findTarget(t.node); found {
-			e.items = 0
-			e.bytes -= hintCharge(it.old.hintTargets[i].kind, it.dbKey, before)
+			e.numHints = 0
+			e.bytes -= hintQuotaBytes(it.old.hintTargets[i].kind, it.dbKey, before)
 		}
 		entries = append(entries, e)
 	}
 	for _, t := range it.old.hintTargets {
 		if _, found := it.new.findTarget(t.node); !found {
 			entries = append(entries, hintUsageDelta{
-				target: t.node, items: -1, bytes: -hintCharge(t.kind, it.dbKey, before),
+				target: t.node, numHints: -1, bytes: -hintQuotaBytes(t.kind, it.dbKey, before),
 			})
 		}
 	}
@@ -225,7 +225,7 @@ func (it *itemUpdate) stageHints(b *batch) error {
 }
 
 func (it *itemUpdate) hintValue(key []byte, t hintTarget, s causal.State) []byte {
-	return appendHintValue(nil, key, t.kind, t.epoch, hintCharge(t.kind, it.dbKey, s.Size()))
+	return appendHintValue(nil, key, t.kind, t.epoch, hintQuotaBytes(t.kind, it.dbKey, s.Size()))
 }
 
 // sameState reports whether a and b share the same Versions slice. This is a cheap test for a merge

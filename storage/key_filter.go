@@ -34,7 +34,7 @@ type keyFilter struct {
 	seed  maphash.Seed
 	words []atomic.Uint64 // each key sets up to five bits of one word
 
-	scanning  sync.Mutex             // held while advancing the scan; only acquired with TryLock
+	scanMu    sync.Mutex             // held while advancing the scan; only acquired with TryLock
 	scannedTo atomic.Pointer[[]byte] // the database key at which the scan resumes
 }
 
@@ -81,10 +81,10 @@ func (e *engine) extendKeyFilter(numItems int) {
 		e.keyFilter.CompareAndSwap(nil, newKeyFilter(sizeBytes))
 		f = e.keyFilter.Load()
 	}
-	if bytes.Equal(*f.scannedTo.Load(), itemsEnd) || !f.scanning.TryLock() {
+	if bytes.Equal(*f.scannedTo.Load(), itemsEnd) || !f.scanMu.TryLock() {
 		return
 	}
-	defer f.scanning.Unlock()
+	defer f.scanMu.Unlock()
 	next, remaining := itemsEnd, numItems*keyFilterScanPerItem
 	err := e.forEachValueSize(*f.scannedTo.Load(), itemsEnd, func(key []byte, _ int) (bool, error) {
 		if remaining == 0 {
@@ -101,7 +101,7 @@ func (e *engine) extendKeyFilter(numItems int) {
 }
 
 // addToKeyFilter adds the items of b, which has just been applied, to the key filter.
-func (e *engine) publishKeys(b *batch) {
+func (e *engine) addToKeyFilter(b *batch) {
 	if f := e.keyFilter.Load(); f != nil {
 		for i := range b.recordChanges {
 			f.add(b.recordChanges[i].key())

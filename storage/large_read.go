@@ -74,8 +74,8 @@ func (r *pointReader) view(key []byte, found bool, visit func([]byte) error) err
 		// hold the semaphore wait only for the disk. Acquire cannot fail, because the context never
 		// ends.
 		size = min(size, e.opts.RecordLoadBytes)
-		_ = e.recordLoads.Acquire(context.Background(), size)
-		defer e.recordLoads.Release(size)
+		_ = e.largeReadMemory.Acquire(context.Background(), size)
+		defer e.largeReadMemory.Release(size)
 	}
 	value, err := r.it.ValueAndErr()
 	// Every value has a header, so an empty value means that Pebble failed to read the blob file.

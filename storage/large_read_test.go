@@ -59,7 +59,7 @@ func TestSizeOfLargeRecordIsKnownWithoutLoading(t *testing.T) {
 func TestLargeLoadsWaitForBudget(t *testing.T) {
 	s, k := openWithLargeItem(t)
 	s.put(t, key("small", ""), s.write("v"))
-	if !s.engine.recordLoads.TryAcquire(1) {
+	if !s.engine.largeReadMemory.TryAcquire(1) {
 		t.Fatal("the budget is in use")
 	}
 	loaded := make(chan int, 1)
@@ -68,7 +68,7 @@ func TestLargeLoadsWaitForBudget(t *testing.T) {
 		loaded <- valueBytes(state)
 	}()
 	// TryAcquire fails once a read is waiting.
-	for len(loaded) == 0 && s.engine.recordLoads.TryAcquire(0) {
+	for len(loaded) == 0 && s.engine.largeReadMemory.TryAcquire(0) {
 		time.Sleep(time.Millisecond)
 	}
 	if len(loaded) > 0 {
@@ -77,7 +77,7 @@ func TestLargeLoadsWaitForBudget(t *testing.T) {
 	if small, err := s.engine.read(AppendKey(nil, key("small", ""))); small == nil {
 		t.Errorf("a small read failed meanwhile: %v", err)
 	}
-	s.engine.recordLoads.Release(1)
+	s.engine.largeReadMemory.Release(1)
 	if got := <-loaded; got != largeValueBytes {
 		t.Errorf("read %d bytes, want %d", got, largeValueBytes)
 	}

@@ -36,7 +36,7 @@ var (
 	rollbackCountKey = []byte{systemPrefix, 'a', 'c', 't', 'o', 'r', 's'}
 	// defaultLeafModTimeKey holds the modification time that continuous backup assumes for Merkle
 	// leaves that were stored without one. See SegmentLog.defaultLeafModTime.
-	untimedLeavesKey = []byte{systemPrefix, 's', 'l', 'i', 'c', 'e'}
+	defaultLeafModTimeKey = []byte{systemPrefix, 's', 'l', 'i', 'c', 'e'}
 	// summaryMarkerKey holds the value with which Open detects stale summaries, which are copies of
 	// large records without their values. See engine.summaryMarker.
 	summaryMarkerKey = []byte{systemPrefix, 'o', 'p', 't', 's'}

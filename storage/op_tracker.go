@@ -9,19 +9,19 @@ import (
 // opTracker counts in-flight operations and rejects new ones once it is closed. It ensures that
 // nothing uses Pebble after Close.
 type opTracker struct {
-	n       *atomic.Int64 // number of in-flight operations, plus the trackerClosed bit
-	drained chan struct{}
+	inFlight *atomic.Int64 // number of in-flight operations, plus the trackerClosed bit
+	drained  chan struct{}
 }
 
 // trackerClosed is the bit of opTracker.inFlight that close sets.
 const trackerClosed = 1 << 62
 
 func newOpTracker() opTracker {
-	return opTracker{n: new(atomic.Int64), drained: make(chan struct{}, 1)}
+	return opTracker{inFlight: new(atomic.Int64), drained: make(chan struct{}, 1)}
 }
 
 func (g opTracker) enter() error {
-	if g.n.Add(1)&trackerClosed != 0 {
+	if g.inFlight.Add(1)&trackerClosed != 0 {
 		g.exit()
 		return ErrClosed
 	}
@@ -29,7 +29,7 @@ func (g opTracker) enter() error {
 }
 
 func (g opTracker) exit() {
-	if g.n.Add(-1) == trackerClosed {
+	if g.inFlight.Add(-1) == trackerClosed {
 		// The tracker is closed and no operation is in flight. Each rejected call to enter also
 		// calls exit, so this branch can run many times. Notify drops the extra signals.
 		workers.Notify(g.drained)
@@ -40,11 +40,11 @@ func (g opTracker) exit() {
 // tracker was already closed.
 func (g opTracker) close() bool {
 	for {
-		n := g.n.Load()
+		n := g.inFlight.Load()
 		if n&trackerClosed != 0 {
 			return false
 		}
-		if g.n.CompareAndSwap(n, n|trackerClosed) {
+		if g.inFlight.CompareAndSwap(n, n|trackerClosed) {
 			if n > 0 {
 				<-g.drained
 			}

@@ -29,7 +29,7 @@ const predecessorSize = merkle.HashSize + len(causal.Digest{})
 // then omit a corrupt item that is still served from the cache.
 func (s *Store) predecessor(it *itemUpdate, p *PutRequest) []byte {
 	if p.Policy != causal.LastWriteWins || p.TTLUpdate.IsTouch() || !it.exists ||
-		s.trees.NeedsRecount() || s.engine.corruptKeys.everAdded.Load() ||
+		s.trees.NeedsRecount() || s.engine.corruptKeys.sawCorruption.Load() ||
 		it.old.isSummary || recordSize(&it.old) >= s.engine.opts.minSummarizedBytes {
 		return nil
 	}

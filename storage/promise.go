@@ -61,7 +61,7 @@ func promiseKey(dbKey []byte) []byte { return append([]byte{promisePrefix}, dbKe
 // record's version: the one after that version's ballot. It returns zero if the node accepted no
 // version.
 func (r *record) impliedPromise() causal.Ballot {
-	if b := stateBallot(r.state); !b.IsZero() && !r.unvoted && !r.quarantined {
+	if b := stateBallot(r.state); !b.IsZero() && !r.storedWithoutVote && !r.quarantined {
 		return b.Next()
 	}
 	return causal.Ballot{}

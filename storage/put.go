@@ -45,7 +45,7 @@ type PutRequest struct {
 
 // likelyReplacesAllVersions reports whether p will probably replace all stored versions, in which
 // case their values need not be read.
-func (p *PutRequest) mayReplaceAll() bool {
+func (p *PutRequest) likelyReplacesAllVersions() bool {
 	return !p.TTLUpdate.IsTouch() && (p.Policy == causal.LastWriteWins || !p.Write.Context.IsZero())
 }
 
@@ -114,7 +114,7 @@ func (s *Store) put(ctx context.Context, p PutRequest) (PutResult, Commit, error
 		return PutResult{}, Commit{}, err
 	}
 	defer s.engine.stripes.unlock(stripe)
-	reader := pointReader{engine: s.engine, allowSummary: p.mayReplaceAll()}
+	reader := pointReader{engine: s.engine, allowSummary: p.likelyReplacesAllVersions()}
 	it, err := s.items.load(p.Key, reader.read)
 	reader.close()
 	if err != nil {
@@ -166,7 +166,7 @@ func (s *Store) completePut(p *PutRequest, before causal.State, result *PutResul
 	if !result.AlreadyApplied && (p.Policy == causal.Siblings || p.Policy == causal.AddWins) && !p.TTLUpdate.IsTouch() {
 		s.requests.add(before, &result.Version)
 	}
-	result.State = result.State.WithWatermarksFrom(s.watermarks.For(p.Group, p.Key.Token).forReport())
+	result.State = result.State.WithWatermarksFrom(s.watermarks.For(p.Group, p.Key.Token).forSending())
 }
 
 // createVersion computes the new version and the item's new state, or detects a repeated request.
@@ -194,7 +194,7 @@ func (s *Store) createVersion(clock *causal.Clock, it *itemUpdate, p PutRequest)
 	// The low watermark (Floor) asserts that the state reflects every write up to that time.
 	// Reading it after the state is safe only because the item's latch is held, so no write can
 	// have been merged in between.
-	watermarks := s.watermarks.For(p.Group, p.Key.Token).forReport()
+	watermarks := s.watermarks.For(p.Group, p.Key.Token).forSending()
 	after := max(state.MaxHLC(), watermarks.Floor, p.Write.Context.MaxHLC(), s.watermarks.ClosedTimestamp(),
 		p.TimestampAbove)
 	h, err := s.segments.nextTimestamp(clock, after, p.Write.RequestID)
@@ -269,7 +269,7 @@ func (s *Store) applyPut(it *itemUpdate, p PutRequest, changed bool, since causa
 		return nil
 	}
 	if err := errors.Join(addTargets(p.FallbackFor, kindFallbackCopy), addTargets(p.HintTargets,
-		kindReference)); err != nil {
+		kindHintOnly)); err != nil {
 		return nil, err
 	}
 	stripe := stripeIndex(p.Key.Token)

@@ -87,7 +87,7 @@ func (s *Store) loadPutBatch(ctx context.Context, puts []PutRequest) []*itemUpda
 		if key.Validate() != nil || i > 0 && key.compare(&puts[i-1].Key) == 0 {
 			continue
 		}
-		reader.allowSummary = puts[i].mayReplaceAll()
+		reader.allowSummary = puts[i].likelyReplacesAllVersions()
 		it, err := s.items.load(*key, read)
 		if err != nil {
 			continue

@@ -14,8 +14,8 @@ const (
 	maxQuarantineBytes = 64 << 20
 	// quarantineEntryOverheadBytes is the number of bytes added to each entry's size, to bound the
 	// number of small entries.
-	quarantineOverhead = 1 << 10
-	quarantineKeySize  = 1 + 8 + 8
+	quarantineEntryOverheadBytes = 1 << 10
+	quarantineKeySize            = 1 + 8 + 8
 )
 
 // quarantineLog tracks the copies of corrupt records that are kept for diagnosis. An entry's key is
@@ -45,7 +45,7 @@ func (q *quarantineLog) entryKey(e quarantineEntry) []byte {
 func (q *quarantineLog) stage(b *batch, key, value []byte) error {
 	e := quarantineEntry{
 		bucket: binary.BigEndian.Uint64(key[1:]), seqNum: q.nextSeqNum,
-		size: int64(len(key)+len(value)) + quarantineOverhead,
+		size: int64(len(key)+len(value)) + quarantineEntryOverheadBytes,
 	}
 	if e.size > q.maxBytes {
 		q.numDiscarded.Add(1)
@@ -90,7 +90,7 @@ func (q *Quarantine) load() error {
 			return true, nil
 		}
 		e := quarantineEntry{
-			binary.BigEndian.Uint64(key[1:]), binary.BigEndian.Uint64(key[9:]), int64(size) + quarantineOverhead,
+			binary.BigEndian.Uint64(key[1:]), binary.BigEndian.Uint64(key[9:]), int64(size) + quarantineEntryOverheadBytes,
 		}
 		q.savedRecords.nextSeqNum = max(q.savedRecords.nextSeqNum, e.seqNum+1)
 		q.savedRecords.add(e)

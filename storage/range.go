@@ -105,7 +105,7 @@ func rangeItem(key, value []byte) (RangeItem, error) {
 	if err != nil {
 		return RangeItem{}, err
 	}
-	return RangeItem{Key: key[9:], State: r.state, Unvoted: r.unvoted}, nil
+	return RangeItem{Key: key[9:], State: r.state, Unvoted: r.storedWithoutVote}, nil
 }
 
 // awaitItemCommits waits for the pending commits on the items' stripes. It covers only the returned

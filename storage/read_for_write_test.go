@@ -53,7 +53,7 @@ func TestNewKeysAreFiltered(t *testing.T) {
 
 // A table that can't be read fails a write's look-up, and the store: the item must not pass for a new one.
 func TestUnreadableTableFailsWrites(t *testing.T) {
-	f := &faults{choose: func(op errorfs.Op) bool { return isTable(op.Path) && op.Kind == errorfs.OpFileReadAt }}
+	f := &faults{choose: func(op errorfs.Op) bool { return isSSTableOrBlob(op.Path) && op.Kind == errorfs.OpFileReadAt }}
 	s := open(t, errorfs.Wrap(vfs.NewMem(), f), func(o *Options) { o.ItemCacheBytes = -1 })
 	k := key("a", "")
 	s.put(t, k, s.write(strings.Repeat("v", 1000)))

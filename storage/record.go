@@ -56,7 +56,7 @@ type record struct {
 	// storedWithoutVote is set if this node stored a linearizable item's version without accepting
 	// it in Paxos, so the version does not count as this node's vote. See
 	// register.Register.StoredWithoutVote.
-	unvoted bool
+	storedWithoutVote bool
 	// isSummary is set if this is a copy of a large record without its values. See summary.go.
 	isSummary bool
 }
@@ -78,7 +78,7 @@ const (
 	kindFallbackCopy hintKind = 1
 	// kindHintOnly means that this node stores the record anyway, so only the hint itself counts
 	// against the hint quota.
-	kindReference hintKind = 2
+	kindHintOnly hintKind = 2
 )
 
 func (r *record) findTarget(node NodeID) (int, bool) {
@@ -91,7 +91,7 @@ func (r *record) format() byte {
 	switch {
 	case r.quarantined:
 		return quarantinedFormat
-	case r.unvoted:
+	case r.storedWithoutVote:
 		return unvotedFormat
 	case r.isSummary:
 		return summaryFormat
@@ -127,7 +127,7 @@ func appendRecord(dst, key []byte, r *record) []byte {
 func decodeRecord(key, b []byte) (record, error) {
 	var r record
 	if len(b) > 0 {
-		r.quarantined, r.unvoted, r.isSummary = b[0] == quarantinedFormat, b[0] == unvotedFormat, b[0] == summaryFormat
+		r.quarantined, r.storedWithoutVote, r.isSummary = b[0] == quarantinedFormat, b[0] == unvotedFormat, b[0] == summaryFormat
 	}
 	b, err := verifyHeader(key, b, r.format())
 	if err != nil {
@@ -166,7 +166,7 @@ func decodeTargets(b []byte) ([]hintTarget, []byte, error) {
 		copy(t.node[:], b)
 		t.kind = hintKind(b[16])
 		t.createdAt = causal.HLC(binary.BigEndian.Uint64(b[17:]))
-		if t.kind != kindFallbackCopy && t.kind != kindReference {
+		if t.kind != kindFallbackCopy && t.kind != kindHintOnly {
 			return nil, nil, fmt.Errorf("unknown hint type %d", t.kind)
 		}
 		if i > 0 && bytes.Compare(targets[i-1].node[:], t.node[:]) >= 0 {

@@ -27,7 +27,7 @@ func TestRecordRoundTrip(t *testing.T) {
 	damaged := sampleRecord(2)
 	damaged.actorProcessID, damaged.actor, damaged.quarantined = 0, 0, true
 	late := sampleRecord(1)
-	late.unvoted = true
+	late.storedWithoutVote = true
 	for _, want := range []record{{}, sampleRecord(0), sampleRecord(1), sampleRecord(maxHintTargets),
 		{quarantined: true},
 		damaged, late} {
@@ -36,7 +36,7 @@ func TestRecordRoundTrip(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		if got.quarantined != want.quarantined || got.unvoted != want.unvoted ||
+		if got.quarantined != want.quarantined || got.storedWithoutVote != want.storedWithoutVote ||
 			got.actorProcessID != want.actorProcessID || got.actor != want.actor ||
 			!reflect.DeepEqual(got.hintTargets, want.hintTargets) ||
 			!bytes.Equal(causal.AppendState(nil, got.state), causal.AppendState(nil, want.state)) {
@@ -87,7 +87,7 @@ func FuzzDecodeRecord(f *testing.F) {
 	}
 	f.Add([]byte{recordFormat, 0, 0, 0, 0})
 	f.Add(appendRecord(nil, dbKey, &record{quarantined: true}))
-	f.Add(appendRecord(nil, dbKey, &record{unvoted: true}))
+	f.Add(appendRecord(nil, dbKey, &record{storedWithoutVote: true}))
 	f.Fuzz(func(t *testing.T, b []byte) {
 		b = reseal(dbKey, b)
 		r, err := decodeRecord(dbKey, b)
@@ -103,7 +103,7 @@ func FuzzDecodeRecord(f *testing.F) {
 func FuzzDecodeHint(f *testing.F) {
 	k := appendHintKey(nil, node(3), 5, key("p", "s"))
 	f.Add(k, appendHintValue(nil, k, kindFallbackCopy, 1, 1000))
-	f.Add(k, appendHintValue(nil, k, kindReference, 1<<40, 0))
+	f.Add(k, appendHintValue(nil, k, kindHintOnly, 1<<40, 0))
 	f.Add([]byte{hintPrefix}, []byte{hintFormat})
 	f.Fuzz(func(t *testing.T, k, value []byte) {
 		value = reseal(k, value)

@@ -56,7 +56,7 @@ type SegmentLog struct {
 	// store a modification time only while log segments are enabled, so a leaf without one was last
 	// written before they were enabled. The value is an upper bound on that moment, or 0 if
 	// segments are not enabled.
-	maxUntimedLeafTime atomic.Uint64
+	defaultLeafModTime atomic.Uint64
 	// archivedUpTo is the timestamp up to which the backup archive is complete, or NoArchive.
 	// exitedProcesses lists the IDs of the processes that exited before archiving all of their
 	// changes. See SetArchivedUpTo.
@@ -129,12 +129,12 @@ func (sl *SegmentLog) Start(ctx context.Context, from causal.HLC) error {
 	addMaxOffset := func(h causal.HLC) causal.HLC {
 		return causal.NewHLC(h.Millis()+clock.MaxOffset().Milliseconds(), 0)
 	}
-	if untimed := uint64(addMaxOffset(clock.Peek())); sl.maxUntimedLeafTime.CompareAndSwap(0, untimed) {
+	if untimed := uint64(addMaxOffset(clock.Peek())); sl.defaultLeafModTime.CompareAndSwap(0, untimed) {
 		err := sl.engine.commitMeta(ctx, true, func(b *batch) error {
-			return b.setMeta(untimedLeavesKey, binary.BigEndian.AppendUint64(nil, untimed))
+			return b.setMeta(defaultLeafModTimeKey, binary.BigEndian.AppendUint64(nil, untimed))
 		})
 		if err != nil {
-			sl.maxUntimedLeafTime.Store(0)
+			sl.defaultLeafModTime.Store(0)
 			return err
 		}
 	}
@@ -186,11 +186,11 @@ func (sl *SegmentLog) FinishOpenSegment() error {
 
 // Disable durably turns off log segments and change tracking, and closes all segments.
 func (sl *SegmentLog) Disable(ctx context.Context) error {
-	err := sl.engine.commitMeta(ctx, true, func(b *batch) error { return b.setMeta(untimedLeavesKey, nil) })
+	err := sl.engine.commitMeta(ctx, true, func(b *batch) error { return b.setMeta(defaultLeafModTimeKey, nil) })
 	if err != nil {
 		return err
 	}
-	sl.maxUntimedLeafTime.Store(0)
+	sl.defaultLeafModTime.Store(0)
 	return sl.closeAll()
 }
 
@@ -213,9 +213,9 @@ func (sl *SegmentLog) closeAll() error {
 // load reads the persisted defaultLeafModTime during Open. It is zero if backup log segments are
 // disabled.
 func (sl *SegmentLog) load() error {
-	b, err := sl.engine.readMeta(untimedLeavesKey)
+	b, err := sl.engine.readMeta(defaultLeafModTimeKey)
 	if err == nil && len(b) == 8 {
-		sl.maxUntimedLeafTime.Store(binary.BigEndian.Uint64(b))
+		sl.defaultLeafModTime.Store(binary.BigEndian.Uint64(b))
 	}
 	return err
 }
@@ -579,7 +579,7 @@ func maxStoreTime(s causal.State) causal.HLC {
 // number. A leaf without a timestamp is assumed to have been written at defaultLeafModTime. A
 // corrupt leaf is always included.
 func (l *Segment) changedLeaves(ctx context.Context) (out []leafID, err error) {
-	untimed := causal.HLC(l.segmentLog.maxUntimedLeafTime.Load())
+	untimed := causal.HLC(l.segmentLog.defaultLeafModTime.Load())
 	err = l.segmentLog.engine.forEachRecordIn(ctx, l.snapshot, []byte{leafPrefix}, []byte{leafPrefix + 1}, false,
 		func(key, value []byte) (bool, error) {
 			k, _, written, err := decodeLeaf(key, value)

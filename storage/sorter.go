@@ -25,11 +25,11 @@ type Sorter struct {
 	options  *pebble.Options
 	maxBytes int // buffer size that triggers a flush
 
-	mu       sync.Mutex
-	bytes    int
-	buffer   []keyValue
-	numAdded uint64
-	runFiles []string // paths of the sorted runs, one file per flushed buffer
+	mu            sync.Mutex
+	bufferedBytes int
+	buffer        []keyValue
+	numAdded      uint64
+	runFiles      []string // paths of the sorted runs, one file per flushed buffer
 	// runWriter tracks the background write of the latest run, which overlaps with calls to Add.
 	runWriter errgroup.Group
 }
@@ -58,7 +58,7 @@ func (s *Sorter) Add(key, value []byte) error {
 	block := make([]byte, 0, len(key)+8+len(value))
 	block = append(binary.BigEndian.AppendUint64(append(block, key...), s.numAdded), value...)
 	s.buffer = append(s.buffer, keyValue{block[:len(key)+8], block[len(key)+8:]})
-	if s.bytes += len(block) + 48; s.bytes < s.maxBytes {
+	if s.bufferedBytes += len(block) + 48; s.bufferedBytes < s.maxBytes {
 		return nil
 	}
 	return s.startFlush()
@@ -72,7 +72,7 @@ func (s *Sorter) startFlush() error {
 	}
 	path, pairs := s.fs.PathJoin(s.dir, fmt.Sprintf("%06d", len(s.runFiles))), s.buffer
 	s.runFiles = append(s.runFiles, path)
-	s.buffer, s.bytes = nil, 0
+	s.buffer, s.bufferedBytes = nil, 0
 	s.runWriter.Go(func() error { return s.writeRun(path, pairs) })
 	return nil
 }

@@ -19,8 +19,8 @@ const (
 // minDiskReserveBytes and maxDiskReserveBytes bytes. It is then raised to allow flushing all
 // memtables, and capped at a quarter of the disk.
 const (
-	minReserve = 64 << 20
-	maxReserve = 1 << 30
+	minDiskReserveBytes = 64 << 20
+	maxDiskReserveBytes = 1 << 30
 	// maxMemTables is the maximum number of memtables, including those waiting to be flushed.
 	maxMemTables = 4
 	// flushHeadroomMemTables is the space needed to flush all memtables, in multiples of the
@@ -31,7 +31,7 @@ const (
 // automaticReserve returns the default amount of space to keep free for the given disk and memtable
 // sizes, in bytes.
 func automaticReserve(disk, memTable uint64) uint64 {
-	reserve := min(max(disk/20, minReserve), maxReserve)
+	reserve := min(max(disk/20, minDiskReserveBytes), maxDiskReserveBytes)
 	return min(max(reserve, flushHeadroomMemTables*memTable), disk/4)
 }
 

@@ -209,7 +209,7 @@ func (e *engine) watchSpace() {
 	for {
 		select {
 		case <-ticker.C:
-			e.tickSpace()
+			e.checkDiskSpace()
 		case <-e.closed:
 			return
 		}
@@ -218,7 +218,7 @@ func (e *engine) watchSpace() {
 
 // checkDiskSpace polls the disk. When the disk becomes full, checkDiskSpace uses the reserve to
 // flush the memtable, so that a restart on the full disk has little write-ahead log to replay.
-func (e *engine) tickSpace() {
+func (e *engine) checkDiskSpace() {
 	if err := e.dir.checkExists(); err != nil {
 		_ = e.health.fail(err)
 	}

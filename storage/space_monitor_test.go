@@ -444,8 +444,8 @@ func TestRewritesWaitForSpace(t *testing.T) {
 	s := open(t, mem, eager, reserved)
 	garbage := func() bool { m := s.engine.db.Metrics().BlobFiles; return m.ReferencedValueSize < m.ValueSize }
 	for range 3 {
-		s.engine.tickSpace()
-		time.Sleep(grantInterval / 2)
+		s.engine.checkDiskSpace()
+		time.Sleep(compactionCheckInterval / 2)
 	}
 	wantFull(t, s.tryPut(key("new", ""), "x"))
 	s.wantHalf(t, items)
@@ -453,7 +453,7 @@ func TestRewritesWaitForSpace(t *testing.T) {
 		t.Fatal("a blob file was rewritten on a full disk")
 	}
 	setFree(mem, 1<<30)
-	s.engine.tickSpace()
+	s.engine.checkDiskSpace()
 	s.awaitRewrites(t)
 	must(t, s.tryPut(key("new", ""), "x"))
 	s.wantHalf(t, items)
@@ -470,15 +470,15 @@ func TestGarbageGoesFirstOnAFullDisk(t *testing.T) {
 		o.valueSeparation.TargetGarbageRatio = .9
 	})
 	for range 3 {
-		s.engine.tickSpace()
-		time.Sleep(grantInterval / 2)
+		s.engine.checkDiskSpace()
+		time.Sleep(compactionCheckInterval / 2)
 	}
 	if n := s.engine.db.Metrics().Compact.BlobFileRewriteCount; n != 0 {
 		t.Fatalf("%d rewrites while there is room", n)
 	}
 	setFree(mem, testReserve/2)
 	eventually(t, "blob files are rewritten", func() bool {
-		s.engine.tickSpace()
+		s.engine.checkDiskSpace()
 		return s.engine.db.Metrics().Compact.BlobFileRewriteCount > 0
 	})
 	s.wantHalf(t, items)

@@ -32,7 +32,7 @@ const (
 	maxWriteDelay = 250 * time.Millisecond
 	// throttleDeadlineMargin keeps throttling from making a request time out. A delay always ends
 	// at least this long before the request's deadline, even if the request makes many writes.
-	deadlineReserve = 500 * time.Millisecond
+	throttleDeadlineMargin = 500 * time.Millisecond
 	// If no blob file rewrite has run for rewriteStarvedAfter, the throttle assumes that other
 	// compactions are crowding rewrites out.
 	rewriteStarvedAfter = time.Second
@@ -96,7 +96,7 @@ func (e *engine) throttleWrite(ctx context.Context, sizeBytes int) {
 	}
 	delay := min(time.Duration(t.delayPerKiB.Load()*int64(sizeBytes)>>10), maxWriteDelay)
 	if deadline, ok := ctx.Deadline(); ok && delay > 0 {
-		delay = min(delay, time.Until(deadline)-deadlineReserve)
+		delay = min(delay, time.Until(deadline)-throttleDeadlineMargin)
 	}
 	if delay > 0 {
 		t.totalDelay.Add(int64(delay))
@@ -118,7 +118,7 @@ func (e *engine) sampleBacklog(elapsed time.Duration) compactionBacklog {
 	b := compactionBacklog{
 		sublevels: int(m.Levels[0].Sublevels), readAmp: m.ReadAmp(), valueBytes: m.BlobFiles.ValueSize,
 	}
-	if e.valueSeparation.idleFor(rewriteStarvedAfter) {
+	if e.valueSeparation.rewritesIdleFor(rewriteStarvedAfter) {
 		b.garbageBytes = saturatingSub(m.BlobFiles.ValueSize, m.BlobFiles.ReferencedValueSize+t.recentBlobBytes)
 	}
 	return b

@@ -96,7 +96,7 @@ func TestThrottleEndsWhenCompactionsCatchUp(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s := openThrottled(t)
 		s.engine.valueSeparation.blobsVerified.Store(true)
-		time.Sleep(grantInterval)
+		time.Sleep(compactionCheckInterval)
 		synctest.Wait()
 		for previous := 2 * maxDelayPerKiB; previous > 0; {
 			d := s.putDelay(t.Context(), t, 1<<10)
@@ -114,7 +114,7 @@ func TestThrottleDelayLimits(t *testing.T) {
 		if d := s.putDelay(t.Context(), t, 1); d == 0 || d > maxDelayPerKiB/4 {
 			t.Errorf("a small write was delayed by %v", d)
 		}
-		ctx, cancel := context.WithTimeout(t.Context(), throttleSampleInterval+deadlineReserve+10*time.Millisecond)
+		ctx, cancel := context.WithTimeout(t.Context(), throttleSampleInterval+throttleDeadlineMargin+10*time.Millisecond)
 		defer cancel()
 		if d := s.putDelay(ctx, t, 100<<10); d != 10*time.Millisecond {
 			t.Errorf("a write with 10ms to spare was delayed by %v, want 10ms", d)

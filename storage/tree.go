@@ -195,7 +195,7 @@ func (b *batch) addLeafDelta(k leafID, delta Leaf) {
 // latches.
 func (e *engine) stageLeaves(b *batch) error {
 	modifiedAt := causal.HLC(0)
-	if clock := e.clock.Load(); clock != nil && e.segments.maxUntimedLeafTime.Load() != 0 {
+	if clock := e.clock.Load(); clock != nil && e.segments.defaultLeafModTime.Load() != 0 {
 		modifiedAt = clock.Latest() // at least as high as every timestamp in the batch
 	}
 	for i := range b.leafChanges {

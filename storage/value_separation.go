@@ -67,7 +67,7 @@ func (s *valueSeparation) isPaused() bool {
 }
 
 // rewritesIdleFor reports whether blob file rewrites are allowed, but none has run for d.
-func (s *valueSeparation) idleFor(d time.Duration) bool {
+func (s *valueSeparation) rewritesIdleFor(d time.Duration) bool {
 	ended := s.lastRewriteEnd.Load()
 	return !s.isPaused() && !s.isRewriting.Load() && (ended == nil || time.Since(*ended) >= d)
 }

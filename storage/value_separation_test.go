@@ -276,7 +276,7 @@ func diskUsage(t testing.TB, fs vfs.FS) (size uint64) {
 	names, err := fs.List(dir)
 	must(t, err)
 	for _, name := range names {
-		if info, err := fs.Stat(fs.PathJoin(dir, name)); isTable(name) && err == nil {
+		if info, err := fs.Stat(fs.PathJoin(dir, name)); isSSTableOrBlob(name) && err == nil {
 			size += uint64(info.Size())
 		}
 	}

@@ -101,7 +101,7 @@ func (acc *Acceptor) vote(v *VoteRequest, stripe int) (a register.Answer[causal.
 	}
 	// The item's latch is held, so no merge or purge has changed the item since it was loaded. The
 	// current watermarks are therefore valid for the loaded state.
-	watermarks := acc.watermarks.For(v.Group, v.Key.Token).forReport()
+	watermarks := acc.watermarks.For(v.Group, v.Key.Token).forSending()
 	a.LowWatermark, a.GCThreshold = watermarks.Floor, watermarks.PurgeLevel
 	cutoff := uint64(acc.watermarks.writeCutoff(v.Group, v.Key.Token, v.SenderProcessID))
 	switch v.Kind {
@@ -133,7 +133,7 @@ func (acc *Acceptor) loadRegister(it *itemUpdate) (register.Register[causal.Stat
 	}
 	return register.Register[causal.State]{
 		Promised: maxBallot(it.promise.ballot, it.old.impliedPromise()), Accepted: stateBallot(it.old.state),
-		StoredWithoutVote: it.old.unvoted, Value: it.old.state,
+		StoredWithoutVote: it.old.storedWithoutVote, Value: it.old.state,
 	}, nil
 }
 
@@ -148,8 +148,8 @@ func (acc *Acceptor) storeRegister(it *itemUpdate, r *register.Register[causal.S
 	if it.old.state.Lock() != nil {
 		admit = acc.engine.space.admitUsingReserve
 	}
-	if r.Accepted != stateBallot(it.old.state) || r.StoredWithoutVote != it.old.unvoted {
-		it.new.state, it.new.unvoted, it.processID = r.Value, r.StoredWithoutVote, from
+	if r.Accepted != stateBallot(it.old.state) || r.StoredWithoutVote != it.old.storedWithoutVote {
+		it.new.state, it.new.storedWithoutVote, it.processID = r.Value, r.StoredWithoutVote, from
 		if err := admit(it.newSize()); err != nil {
 			return nil, err
 		}

@@ -43,7 +43,7 @@ func (c Watermarks) forMerge() causal.State {
 }
 
 // forSending returns the watermarks to attach to a state that is sent to another node.
-func (c Watermarks) forReport() causal.State {
+func (c Watermarks) forSending() causal.State {
 	if c.Rebuilding {
 		return causal.State{}
 	}

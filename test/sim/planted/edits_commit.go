@@ -37,12 +37,12 @@ var commitEdits = []edit{
 			change.If.Kind = coordinator.Always
 		}`),
 	insertBefore("coordinator/lock.go", "lock := &causal.Lock{",
-		`if planted.Is("unlocked-checks") && ch.Step.Kind == LockForCheck {
+		`if planted.Is("unlocked-checks") && ch.TxnStep.Kind == LockForCheck {
 			return evaluation{decision: register.Refuse, state: base}
 		}`),
 	extend("coordinator/lock.go", "!= causal.RequestUnseen", `&& !planted.Is("lock-without-request-id")`),
-	extend("coordinator/lock.go", "base.Lock().Attempt == ch.Step.Attempt",
-		`|| base.Lock() != nil && ch.Step.Kind == ReleaseLock && planted.Is("unlock-of-any-attempt")`),
+	extend("coordinator/lock.go", "base.Lock().Attempt == ch.TxnStep.Attempt",
+		`|| base.Lock() != nil && ch.TxnStep.Kind == ReleaseLock && planted.Is("unlock-of-any-attempt")`),
 	extend("node/transaction/write.go", "return l.err != nil", `&& !planted.Is("commit-without-lock")`),
 	insertBefore("node/transaction/write.go", "// No lock may be released",
 		`if planted.Is("release-after-unknown-commit") {
