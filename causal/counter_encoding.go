@@ -80,7 +80,8 @@ func (d *decoder) tallySet() tallySet {
 	return tallySet{f, tallies}
 }
 
-// fold decodes the combined total of a counter's expired writers.
+// fold decodes the sum that replaces the separate totals of writers that can no longer increment
+// a counter.
 func (d *decoder) fold() fold {
 	last := d.uvarint()
 	if last == 0 {

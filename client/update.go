@@ -210,7 +210,7 @@ func (r *Result) firstValue() []byte {
 	return nil
 }
 
-// numVersions returns the number of stored versions, before resolution.
+// numVersions returns the number of stored versions, even if the client has merged them into one.
 func (r *Result) numVersions() int { return max(len(r.Versions), len(r.Resolved)) }
 
 // versionByRequestID returns the version written with the given request ID. It returns nil if there

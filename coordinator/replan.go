@@ -61,7 +61,8 @@ func runWithReplan[Result any](
 	})
 }
 
-// runWithReplanSync is the blocking form of runWithReplan. It calls beginRequest itself.
+// runWithReplanSync calls attempt, and calls it again if the ring changed meanwhile. Unlike
+// runWithReplan, it blocks, and it registers the request so that Close waits for it.
 func runWithReplanSync[Result any](
 	ctx context.Context, c *Coordinator, attempt func() (Result, error),
 ) (result Result, err error) {

@@ -12,8 +12,8 @@ import (
 type slotBounds struct {
 	minSlots   []int  // the fewest partitions that the node may own
 	allowExtra []bool // whether the node may also own minSlots+1 partitions
-	// exchangePool groups the nodes that may trade partitions without unbalancing the layout: such
-	// nodes have the same value. See exchangePools.
+	// exchangePool holds a pool ID for each node. Nodes in the same pool may trade partitions
+	// without unbalancing the layout. See exchangePools.
 	exchangePool []int
 }
 

@@ -25,7 +25,7 @@ func (pl *planner) assignOpenCells(m int) {
 }
 
 // isReassignable reports whether position m of partition p's owner list is open to another node.
-// The position is open if it is empty, or if its node exceeds its quota for position m.
+// The position is open if it is empty, or if the node there holds position m in too many partitions.
 func (pl *planner) isReassignable(p, m int) bool {
 	node := pl.row(p)[m]
 	return node == emptyCell || *pl.unmetQuotaAt(m, node) < 0

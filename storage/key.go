@@ -25,7 +25,7 @@ const (
 	metaPrefix      = 'm'
 	systemPrefix    = 's'
 	leafPrefix      = 't'
-	summaryPrefix   = 'u'
+	summaryPrefix   = 'u' // copies of large records without their values
 	transferPrefix  = 'v'
 	// promisePrefix marks the Paxos promises of linearizable items.
 	promisePrefix = 'p'

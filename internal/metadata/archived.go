@@ -9,7 +9,7 @@ import (
 // Archived is a read-only view of cluster metadata that was stored in an archive.
 type Archived struct {
 	Cluster   string
-	Archiving Archiving
+	Archiving Archiving // the backup settings
 	buckets   []encodedBucket
 	epoch     *ring.Epoch
 	wire      *pb.ClusterDocument

@@ -171,8 +171,8 @@ func checkDocument(d *pb.ClusterDocument, checked map[string]*pb.BucketEntry) er
 		if err := checkEntry(name, e); err != nil {
 			return err
 		}
-		// This check also keeps bucket name reservations out of the document, because a reservation
-		// is an uncommitted entry with a modification time of zero.
+		// A bucket cannot be modified before it is created. The uncommitted entry that reserves a
+		// name during bucket creation has a modification time of zero, so it is rejected too.
 		if e.GetBucket().GetAlteredHlc() < e.GetBucket().GetCreatedHlc() {
 			return malformed("the modification time of bucket %q is earlier than its creation time", name)
 		}

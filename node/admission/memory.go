@@ -55,8 +55,8 @@ type Call struct {
 	// time indicates the node's load.
 	ReceivedAt time.Time
 	// limiterPermit is the request's permit from the adaptive concurrency limiter. It is released
-	// early if the request turns out to be large, because waiting for memory would distort the
-	// latency signal.
+	// early if the request turns out to be large, because the limiter measures how long permits are
+	// held, and would mistake a wait for memory for overload.
 	limiterPermit *adaptive.Permit
 	// requestedMemoryQuota is set once the request has asked to wait for a memory quota.
 	requestedMemoryQuota atomic.Bool

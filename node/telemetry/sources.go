@@ -76,7 +76,7 @@ type Node struct {
 	CAExpiresIn          time.Duration `metric:"ca_expires_seconds" help:"Time until the earliest-expiring CA certificate in the chain of the node's certificate expires, or 0 if TLS is disabled."`
 }
 
-// Peers counts the other nodes in one state.
+// Peers counts the other nodes that have one liveness state, such as alive or dead.
 type Peers struct {
 	State string `label:"state"`
 	Nodes int    `metric:"peers" help:"Number of other nodes in each state, as seen by this node."`

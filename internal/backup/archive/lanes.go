@@ -7,8 +7,8 @@ import (
 
 // NumLanes is the number of lanes. A lane is a group of buckets whose items a Packer may put in the
 // same block. Limiting the number of lanes keeps blocks large enough to compress well, even with
-// many buckets. A small bucket is still cheap to read, because its lane holds only about 1/NumLanes
-// of the data.
+// many buckets. Reading a bucket means reading its whole lane, which for a small bucket is about
+// 1/NumLanes of the data.
 const NumLanes = 20
 
 // weightDecayPerBatch is the factor by which a bucket's recent data volume (laneAssignment.weight)
