@@ -517,7 +517,11 @@ func emitExtraStates(entries []*segmentEntry, emit func(uint64, []byte, []byte) 
 // emitRecord emits the state in an encoded record. It skips a corrupt record and queues it for
 // quarantine, after which it is repaired from the other owners.
 func (sl *SegmentLog) emitRecord(key, value []byte, emit func(uint64, []byte, []byte) error) error {
-	b, err := verifyHeader(key, value, value[0])
+	var format byte
+	if len(value) > 0 { // an unreadable blob file yields an empty value
+		format = value[0]
+	}
+	b, err := verifyHeader(key, value, format)
 	if err == nil && len(b) >= 16 {
 		_, b, err = decodeTargets(b[16:])
 	}

@@ -321,3 +321,11 @@ func TestFirstSliceSpansTheDowntime(t *testing.T) {
 		t.Errorf("the first segment ends at %v, want %v", got, want)
 	}
 }
+
+func TestEmptyRecordIsNotEmitted(t *testing.T) {
+	log := &SegmentLog{engine: open(t, vfs.NewMem()).engine}
+	must(t, log.emitRecord(bucketPrefix(itemPrefix, 1), nil, func(uint64, []byte, []byte) error {
+		t.Error("a corrupt record was emitted")
+		return nil
+	}))
+}
