@@ -248,7 +248,13 @@ func (a *Archiver) saveStateIfDirty() error {
 	if !unsaved {
 		return nil
 	}
-	return a.saveState(false, a.o.Store.SetMeta)
+	err := a.saveState(false, a.o.Store.SetMeta)
+	if err != nil {
+		a.mu.Lock()
+		a.needsStateSave = true
+		a.mu.Unlock()
+	}
+	return err
 }
 
 // stopArchiving discards the spool and the saved state after backups have been disabled.
