@@ -5,7 +5,12 @@ trap 'rm -rf "$scratch"' EXIT
 
 # All steps use the same build flags so that they share the build cache. No test needs debug
 # information. The compiler, the linker and vet trade memory for speed; tests keep their own GOGC.
-GOFLAGS="$(go env GOFLAGS) -trimpath -gcflags=all=-dwarf=false '-toolexec=env GOGC=400'"
+GOFLAGS="$(go env GOFLAGS) -trimpath '-toolexec=env GOGC=400' '-gcflags=all=-dwarf=false -l'"
+# Inlining takes a third of the compile time, so -l disables it. It stays enabled for the packages
+# in which tests spend most of their time or count allocations.
+for pattern in std github.com/klauspost/... github.com/starling-db/starling/{causal,ring,client,internal/transport/wire}; do
+  GOFLAGS+=" -gcflags=$pattern=-dwarf=false"
+done
 export GOFLAGS CGO_ENABLED=0
 
 # step NAME COMMAND... runs a command and prints its name and duration. It exits if the command fails.
