@@ -107,7 +107,7 @@ func TestSuggestions(t *testing.T) {
 		"get k --timeot 1s":           "did you mean --timeout?",
 		"server --client-advert x":    "did you mean --client-advertise?",
 		"bucket create b --t 1h":      "did you mean --rto or --timeout or --token-file or --ttl?",
-		"user revok app":              "did you mean revoke?",
+		"user revok app":              "did you mean revoke or revoke-token?",
 		"cert frobnicate":             `unknown command "frobnicate"`,
 		"transaction":                 "txn",
 		"task frobnicate":             `unknown command "frobnicate" for "starling task" (see starling task --help)`,

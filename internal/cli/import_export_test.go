@@ -221,17 +221,7 @@ func TestImportResumes(t *testing.T) {
 		args := []string{"import", "unicode", path, "--partition-key", "block", "--sort-key", "code",
 			"--batch", "5", "--workers", "1"}
 
-		ctx, interrupt := context.WithCancel(t.Context())
-		defer interrupt()
-		var stored atomic.Int32
-		cluster.Intercept(func(_ context.Context, method string, _ any) error {
-			if method == "Put" && stored.Add(1) == 100 {
-				interrupt()
-			}
-			return nil
-		})
-		r := cli{cluster: cluster, ctx: ctx}.run(t, args...)
-		cluster.Intercept(nil)
+		r := interruptAfter100Puts(t, cluster, args)
 		if r.code != cmdenv.ExitFailed || !strings.Contains(r.stderr, "interrupted") ||
 			!strings.Contains(r.stderr, "to resume after line") {
 			t.Fatalf("exit %d: %s", r.code, r.stderr)
@@ -300,17 +290,17 @@ func TestImportRestartsInRecreatedBucket(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c, lines := cli{cluster: memcluster.Start(t, 3)}, sampleLines(t)
 		path := filepath.Join(t.TempDir(), "in.json")
-		// The truncated array stops each import at its end, which leaves a state file.
-		if err := os.WriteFile(path, []byte("["+strings.Join(lines, ",")+",{"), 0o600); err != nil {
+		if err := os.WriteFile(path, []byte(strings.Join(lines, "\n")), 0o600); err != nil {
 			t.Fatal(err)
 		}
-		args := []string{"import", "unicode", path, "--partition-key", "block", "--sort-key", "code"}
-		if r := c.run(t, args...); !strings.Contains(r.stderr, "to resume after") {
+		args := []string{"import", "unicode", path, "--partition-key", "block", "--sort-key", "code",
+			"--batch", "5", "--workers", "1"}
+		if r := interruptAfter100Puts(t, c.cluster, args); !strings.Contains(r.stderr, "to resume after") {
 			t.Fatalf("exit %d: %s", r.code, r.stderr)
 		}
-		c.must(t, "bucket", "drop", "unicode", "--yes")
+		c.must(t, "bucket", "drop", "unicode")
 		c.must(t, "bucket", "create", "unicode")
-		c.run(t, args...)
+		c.must(t, args...)
 		if got := versions(t, c, "unicode"); got[1] != len(lines) {
 			t.Errorf("the new bucket has %d of %d items", got[1], len(lines))
 		}
@@ -463,4 +453,19 @@ func TestExportOfANewline(t *testing.T) {
 			t.Errorf("%q", got)
 		}
 	})
+}
+
+func interruptAfter100Puts(t *testing.T, cluster *memcluster.Cluster, args []string) runResult {
+	ctx, interrupt := context.WithCancel(t.Context())
+	defer interrupt()
+	var stored atomic.Int32
+	cluster.Intercept(func(_ context.Context, method string, _ any) error {
+		if method == "Put" && stored.Add(1) == 100 {
+			interrupt()
+		}
+		return nil
+	})
+	r := cli{cluster: cluster, ctx: ctx}.run(t, args...)
+	cluster.Intercept(nil)
+	return r
 }
