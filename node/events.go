@@ -93,7 +93,7 @@ func (r *eventRouter) onGossipUpdate(peer membership.Node) {
 	}
 	// The Document field is the hash of the peer's cluster metadata.
 	if peer.Meta.GetDocument() != r.metadataManager.Fingerprint() {
-		r.metadataFetcher.ShortenBackoff()
+		r.metadataFetcher.Wake()
 	}
 }
 

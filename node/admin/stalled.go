@@ -61,7 +61,7 @@ func (o rebalanceOutage) remedies(blocked []ring.Block) map[ring.NodeID]remedy {
 // its conditions for committing. It returns nil if the reachable owners are enough. If restarting
 // the nodes that stay in the ring would be enough, it omits the nodes that are leaving.
 func (o rebalanceOutage) blockingNodes(b ring.Block) []ring.NodeID {
-	down := o.filterDown(b.Missing)
+	down := o.downNodesAmong(b.Missing)
 	shortfall := b.Need - b.Have - (len(b.Missing) - len(down))
 	if shortfall <= 0 {
 		return nil
@@ -85,7 +85,7 @@ func (o rebalanceOutage) missingSources(p, group int) ([]ring.NodeID, remedy) {
 	}
 	sources := slices.DeleteFunc(slices.Clone(o.epoch.Owners(p, group)),
 		func(id ring.NodeID) bool { return o.departed[id].DataLost })
-	down := o.filterDown(sources)
+	down := o.downNodesAmong(sources)
 	if len(sources)-len(down) >= need {
 		return nil, noRemedy
 	}
@@ -96,7 +96,7 @@ func (o rebalanceOutage) missingSources(p, group int) ([]ring.NodeID, remedy) {
 	return down, remedyAcceptLoss
 }
 
-func (o rebalanceOutage) filterDown(ids []ring.NodeID) []ring.NodeID {
+func (o rebalanceOutage) downNodesAmong(ids []ring.NodeID) []ring.NodeID {
 	return slices.DeleteFunc(slices.Clone(ids), func(id ring.NodeID) bool { return !o.down[id] })
 }
 

@@ -107,7 +107,7 @@ func (p *Peers) ConvertStaleEpochError(id ring.NodeID, err error) error {
 		return err
 	}
 	if epoch > p.EpochNumber() {
-		p.metadataFetcher.ShortenBackoff()
+		p.metadataFetcher.Wake()
 	}
 	return &coordinator.StaleEpochError{Node: id, Epoch: epoch, Err: f}
 }

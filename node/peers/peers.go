@@ -47,8 +47,8 @@ type Options struct {
 // Metrics counts the requests that this node rejects because their epoch is outdated.
 type Metrics interface{ RecordStaleEpoch() }
 
-// Waker is a background loop. ShortenBackoff wakes the loop, and does not block.
-type Waker interface{ ShortenBackoff() }
+// Waker is a background loop. Wake wakes the loop, and does not block.
+type Waker interface{ Wake() }
 
 // New returns a Peers with the given dependencies.
 func New(o Options) *Peers {

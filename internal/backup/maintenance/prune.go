@@ -194,17 +194,17 @@ func (p *PrunePlan) Apply(ctx context.Context) (numSkipped int, err error) {
 	for batch := range slices.Chunk(unneeded, s.archive.batchSize) {
 		n, err := s.deleteIfReadable(ctx, batch)
 		numSkipped += n
-		if err := errors.Join(err, p.reassertCoverage(ctx)); err != nil {
+		if err := errors.Join(err, p.trimCoverageNote(ctx)); err != nil {
 			return numSkipped, err
 		}
 	}
 	return numSkipped, nil
 }
 
-// reassertCoverage limits the coverage note (the list of time ranges with a complete log) to the
+// trimCoverageNote limits the coverage note (the list of time ranges with a complete log) to the
 // ranges that the plan retains. Apply has done so before, but a concurrent copy to this archive may
 // have replaced the note since.
-func (p *PrunePlan) reassertCoverage(ctx context.Context) error {
+func (p *PrunePlan) trimCoverageNote(ctx context.Context) error {
 	s := p.inventory
 	current, err := history.ReadCoverage(ctx, s.store, s.archive.opts.Key)
 	if err != nil {

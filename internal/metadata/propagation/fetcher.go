@@ -56,15 +56,15 @@ const (
 type Fetcher struct {
 	opts     Options
 	selector peerSelector  // accessed only by Run
-	wake     chan struct{} // ShortenBackoff wakes Run through this channel; capacity 1
+	wake     chan struct{} // Wake wakes Run through this channel; capacity 1
 }
 
 // New returns a Fetcher, which is idle until Run is called.
 func New(o Options) *Fetcher { return &Fetcher{opts: o, wake: make(chan struct{}, 1)} }
 
-// ShortenBackoff wakes Run, so that it checks the peers now rather than at the next poll. Call it
+// Wake wakes Run, so that it checks the peers now rather than at the next poll. Call it
 // when this node's or a peer's metadata fingerprint has changed. It never blocks.
-func (s *Fetcher) ShortenBackoff() { workers.Notify(s.wake) }
+func (s *Fetcher) Wake() { workers.Notify(s.wake) }
 
 // Run fetches metadata until ctx is done.
 func (s *Fetcher) Run(ctx context.Context) {

@@ -140,7 +140,7 @@ func TestFetchesOnce(t *testing.T) {
 			t.Errorf("fetched from %v", got)
 		}
 		w.peers[1].Fingerprint = 7
-		s.ShortenBackoff()
+		s.Wake()
 		if got := w.after(100 * time.Millisecond); !slices.Equal(got, []ring.NodeID{{2}}) {
 			t.Errorf("fetched from %v after the news", got)
 		}
@@ -184,7 +184,7 @@ func TestWakeDoesNotBlockOnStuckFetch(t *testing.T) {
 		w.mu.Lock()
 		began := time.Now()
 		for range 1000 {
-			s.ShortenBackoff()
+			s.Wake()
 		}
 		if time.Since(began) != 0 || len(w.fetched) != 1 {
 			t.Errorf("news waited for %v, and %v were asked", time.Since(began), w.fetched)

@@ -143,11 +143,11 @@ func (s *scale) start(i int, doc []byte, network *memnet.Network) {
 			n.learnt.CompareAndSwap(0, time.Now().UnixNano())
 		}
 		n.list.ScheduleMetaUpdate()
-		n.spread.ShortenBackoff()
+		n.spread.Wake()
 	})
 	n.list.Subscribe(func(seen membership.Node) {
 		if seen.Meta.GetDocument() != n.m.Fingerprint() {
-			n.spread.ShortenBackoff()
+			n.spread.Wake()
 		}
 	})
 }

@@ -57,7 +57,7 @@ func (s *Syncer) ObserveFingerprint(id ring.NodeID, fingerprint uint64) {
 	s.fingerprints[id], s.sharesDocument[id] = fingerprint, fingerprint != 0
 	s.mu.Unlock()
 	if old != fingerprint && fingerprint != s.Fingerprint() {
-		s.fetcher.ShortenBackoff()
+		s.fetcher.Wake()
 	}
 }
 

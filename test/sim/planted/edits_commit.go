@@ -29,10 +29,10 @@ var commitBugs = []Bug{
 
 var commitEdits = []edit{
 	insertBefore("node/transaction/record.go", "if !next.isUnfinished() {",
-		`if planted.Is("locks-before-record") && next.GetPhase() == pending {
+		`if planted.Is("locks-before-record") && next.GetPhase() == phasePending {
 			return next, true, nil
 		}
-		if (planted.Is("unconditional-commit") || planted.Is("locks-before-record")) && next.GetPhase() == committed ||
+		if (planted.Is("unconditional-commit") || planted.Is("locks-before-record")) && next.GetPhase() == phaseCommitted ||
 			planted.Is("unconditional-abort") && value == nil {
 			change.If.Kind = coordinator.Always
 		}`),
@@ -49,10 +49,10 @@ var commitEdits = []edit{
 			m.rollBack(ctx, r, r.GetItems())
 		}`),
 	extend("node/transaction/write.go", "case req.IsRetry", `&& !planted.Is("rejection-not-recorded")`),
-	extend("node/transaction/resolve.go", "if r.attempt() != l.Attempt", `&& !planted.Is("record-of-any-attempt")`),
+	extend("node/transaction/resolve.go", "if r.attemptID() != l.Attempt", `&& !planted.Is("record-of-any-attempt")`),
 	extend("node/transaction/resolve.go", "coordinator.ApplyLock); err != nil", `&& !planted.Is("done-too-early")`),
-	extend("node/transaction/resolve.go", "case r.GetPhase() == pending",
-		`|| planted.Is("no-second-read") && !abortOverdue && r.GetPhase() == aborted`),
+	extend("node/transaction/resolve.go", "case r.GetPhase() == phasePending",
+		`|| planted.Is("no-second-read") && !abortOverdue && r.GetPhase() == phaseAborted`),
 	extend("coordinator/evaluate.go", "if base.Lock() != nil &&",
 		`!(planted.Is("condition-before-lock") && ch.checkCondition(last, present) != NotRefused) &&`),
 	replace("causal/expiry.go", "v.transaction().Lock == nil",
