@@ -2,6 +2,7 @@ package admin
 
 import (
 	"context"
+	"slices"
 
 	"google.golang.org/protobuf/proto"
 
@@ -26,45 +27,42 @@ func (s *bucketHandler) localUsage() []*pb.BucketUsage {
 	return out
 }
 
-// collectUsage returns the usage of each bucket, by bucket ID, summed over the nodes that reported it.
-func (s *bucketHandler) collectUsage(
-	ctx context.Context,
-) (totals map[uint64]*pb.BucketUsage, answered map[ring.NodeID]bool) {
-	totals = map[uint64]*pb.BucketUsage{}
-	answered = map[ring.NodeID]bool{s.self: true}
-	add := func(usage []*pb.BucketUsage) {
+// bucketUsage is the usage of a bucket, summed over the nodes that reported it.
+type bucketUsage struct {
+	items, bytes uint64
+	reporters    []ring.NodeID
+}
+
+// collectUsage asks all nodes for their usage, and returns the sums by bucket ID. Earlier releases
+// report nothing.
+func (s *bucketHandler) collectUsage(ctx context.Context) map[uint64]bucketUsage {
+	totals := map[uint64]bucketUsage{}
+	add := func(id ring.NodeID, usage []*pb.BucketUsage) {
 		for _, u := range usage {
 			sum := totals[u.GetId()]
-			if sum == nil {
-				sum = &pb.BucketUsage{}
-				totals[u.GetId()] = sum
-			}
-			sum.Items += u.GetItems()
-			sum.Bytes += u.GetBytes()
+			totals[u.GetId()] = bucketUsage{sum.items + u.GetItems(), sum.bytes + u.GetBytes(), append(sum.reporters, id)}
 		}
 	}
-	add(s.localUsage())
+	add(s.self, s.localUsage())
 	req := &pb.PeerRequest{Body: &pb.PeerRequest_ListHints{ListHints: &pb.ListHints{Usage: true}}}
 	s.peers.Broadcast(ctx, s.view, req, func(id ring.NodeID, reply *pb.PeerReply) {
-		usage := reply.GetListHints().GetUsage()
-		answered[id] = len(usage) > 0 // earlier releases do not report usage
-		add(usage)
+		add(id, reply.GetListHints().GetUsage())
 	})
-	return totals, answered
+	return totals
 }
 
 // checkEmpty returns a *backup.DestinationOccupiedError unless a bucket is known to have no items.
 // At least half of each partition's owners must respond, so that no quorum write is overlooked.
 func (s *bucketHandler) checkEmpty(ctx context.Context, b *metadata.Bucket) error {
-	totals, answered := s.collectUsage(ctx)
-	if u := totals[b.ID]; u == nil || u.GetItems() > 0 {
+	usage := s.collectUsage(ctx)[b.ID]
+	if usage.items > 0 {
 		return &backup.DestinationOccupiedError{Bucket: b.Name, Reason: "is not empty"}
 	}
 	epoch := s.metadataManager.Snapshot().Epoch
 	for p := range epoch.Partitions() {
 		owners, numAnswered := epoch.Owners(p, epoch.Column(b.ID, b.Group)), 0
 		for _, id := range owners {
-			if answered[id] {
+			if slices.Contains(usage.reporters, id) {
 				numAnswered++
 			}
 		}
@@ -78,21 +76,20 @@ func (s *bucketHandler) checkEmpty(ctx context.Context, b *metadata.Bucket) erro
 // fillUsageEstimates estimates the size of each bucket from the usage that all nodes report.
 // Replicas on nodes that do not respond are assumed to be of average size.
 func (s *bucketHandler) fillUsageEstimates(ctx context.Context, buckets []*pb.Bucket) {
-	totals, answered := s.collectUsage(ctx)
+	totals := s.collectUsage(ctx)
 	layout := s.metadataManager.Snapshot().Epoch.Base
 	for _, b := range buckets {
+		u := totals[b.GetId()]
 		copies := 0.0 // number of full copies of the bucket on the nodes that responded
-		for id, ok := range answered {
-			if ok {
-				// Count the partitions actually owned: a cluster with fewer than N nodes has fewer
-				// copies.
-				partitions, _ := layout.Share(id, int(b.GetN()))
-				copies += float64(partitions) / float64(layout.Partitions())
-			}
+		for _, id := range u.reporters {
+			// Count the partitions actually owned: a cluster with fewer than N nodes has fewer
+			// copies.
+			partitions, _ := layout.Share(id, int(b.GetN()))
+			copies += float64(partitions) / float64(layout.Partitions())
 		}
-		if u := totals[b.GetId()]; u != nil && copies > 0 {
-			b.Items, b.Bytes = proto.Uint64(uint64(float64(u.GetItems())/copies+0.5)),
-				proto.Uint64(uint64(float64(u.GetBytes())/copies+0.5))
+		if copies > 0 {
+			b.Items, b.Bytes = proto.Uint64(uint64(float64(u.items)/copies+0.5)),
+				proto.Uint64(uint64(float64(u.bytes)/copies+0.5))
 		}
 	}
 }
