@@ -95,7 +95,8 @@ func (in *importInput) loadState(env *cmdenv.Env) error {
 	same := old
 	same.Line, same.Offset = 0, 0
 	same.BucketID = cmp.Or(old.BucketID, in.baseState.BucketID)
-	if same != in.baseState || old.Line < 0 || old.Offset < 0 || old.Offset > old.Size {
+	bucketDropped := in.baseState.BucketID == 0
+	if bucketDropped || same != in.baseState || old.Line < 0 || old.Offset < 0 || old.Offset > old.Size {
 		env.Notef("State file %s belongs to a different import, so this import starts from the beginning.",
 			in.stateFile.path)
 		return nil
