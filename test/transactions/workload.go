@@ -99,13 +99,14 @@ func Open(ctx context.Context, o Options) (_ *Workload, err error) {
 	}
 	for _, name := range Buckets {
 		b := client.Bucket{Name: name, N: Replicas, Conflict: client.ConflictLinearizable}
-		if name == Buckets[0] {
-			b.Indexes = []client.Index{{Name: "balance", Fields: indexcheck.WholeValue}}
-		}
 		if _, _, err := l.routed.CreateBucket(ctx, b); err != nil {
 			l.Close()
 			return nil, err
 		}
+	}
+	if _, err := l.routed.Indexes(Buckets[0]).Create(ctx, "balance", indexcheck.WholeValue); err != nil {
+		l.Close()
+		return nil, err
 	}
 	for i := range numWorkers {
 		l.workers = append(l.workers, &worker{Workload: l, rng: rand.New(rand.NewPCG(o.Seed, uint64(i)))})
