@@ -39,12 +39,12 @@ func (k ChangeKind) String() string {
 // ignored.
 type Change struct {
 	Kind ChangeKind
-	Node NodeID
+	Node NodeID // the node to add, remove, replace or modify
 	// With is the replacement for Node in a ReplaceNode change.
 	With       NodeID
-	Zone       string
-	Weight     uint32
-	Partitions int
+	Zone       string // new zone, for AddNode, ReplaceNode and SetZone
+	Weight     uint32 // new relative share of the ring, for AddNode and SetWeight
+	Partitions int    // new total number of partitions, for SplitPartitions
 }
 
 // String returns a short description, such as "add" followed by the node ID.
@@ -104,8 +104,8 @@ func PlanChanges(l *Layout, changes []Change, version uint64) (*Layout, error) {
 type changeSet struct {
 	base         *Layout           // the layout before the changes
 	members      map[NodeID]Member // the members after the changes so far
-	changedNodes map[NodeID]bool
-	replacements map[NodeID]Member // keyed by the ID of the replaced node
+	changedNodes map[NodeID]bool   // nodes that a change has already referred to
+	replacements map[NodeID]Member // maps the ID of a replaced node to its replacement
 }
 
 // apply adds c to the set. It returns the reason why c is invalid, or "" on success.
@@ -148,8 +148,8 @@ func (s *changeSet) apply(c Change) string {
 	return ""
 }
 
-// markNodeChanged records that a change refers to id. It returns the reason why that is invalid, or
-// "".
+// markNodeChanged records that a change refers to node id, and returns "". If id is zero or was
+// already recorded, it returns an error message instead.
 func (s *changeSet) markNodeChanged(id NodeID) string {
 	switch {
 	case id.IsZero():

@@ -26,7 +26,9 @@ type Facts struct {
 	Complete func(node NodeID, p, n int, origin uint64) bool
 }
 
-// complete is like f.Complete, but returns true if the owners have never changed (origin is 0).
+// complete reports whether node has finished streaming partition p for replication group n. origin
+// is the epoch of the ownership change that required the streaming. If it is 0, the owners have
+// never changed, so there is nothing to stream and the result is true.
 func (f Facts) complete(node NodeID, p, n int, origin uint64) bool {
 	return origin == 0 || f.Complete(node, p, n, origin)
 }
@@ -152,9 +154,9 @@ type Pull struct {
 	// owners until the rebalance is committed, and the new owners afterward. If the streaming node
 	// is in the list, its own replica counts toward Need. The caller must not modify the slice.
 	Sources []NodeID
-	// Need is the number of distinct sources that must be read in full. Any N-W+1 sources intersect
-	// every write quorum, and any R sources include every value that a read has returned, even a
-	// value whose write failed.
+	// Need is the number of distinct sources that must be read in full. It is at least N-W+1, so
+	// that the sources overlap every write quorum. It is also at least R, so that they include
+	// every value that a read has returned, even a value whose write failed.
 	Need int
 }
 

@@ -50,6 +50,7 @@ func DecodeEpoch(b []byte) (*Epoch, error) {
 // decoder decodes the parts of an epoch.
 type decoder struct{ strict.Reader }
 
+// layout decodes one layout. On failure, it sets d.Err and returns nil.
 func (d *decoder) layout() *Layout {
 	version := d.Uvarint("layout version", 0, math.MaxUint64)
 	log2 := d.Byte("partitions")
@@ -72,6 +73,7 @@ func (d *decoder) layout() *Layout {
 	return newLayout(version, members, 1<<log2, replicas, owners)
 }
 
+// zones decodes a layout's zone names, which must be sorted and distinct.
 func (d *decoder) zones() []string {
 	n := int(d.Uvarint("number of zones", 0, MaxMembers))
 	var zones []string

@@ -6,8 +6,9 @@ import (
 )
 
 // history decodes the tables that record when each partition changed owners (see ownerHistory).
-// cells is the number of entries per table. No entry may be later than e.Number, and a partition's
-// Epoch.Origin and Epoch.NextOrigin may not be later than its Epoch.Changed.
+// cells is the number of entries per table. Every entry is an epoch number and must not exceed
+// e.Number. The epochs that introduced a partition's current and future owners must not be later
+// than the partition's last ownership change.
 func (d *decoder) history(e *Epoch, cells int) (t ownerHistory) {
 	t.lastChanged = d.epochTable("changed", cells, e.Number)
 	t.origin = d.epochTable("origin", cells, e.Number)
@@ -86,6 +87,7 @@ func (d *decoder) datacenterReplicas(format byte) Centers {
 	return centers
 }
 
+// replicaCount decodes a one-byte number of replicas. field names the value in error messages.
 func (d *decoder) replicaCount(field string) int {
 	n := int(d.Byte(field))
 	if n < 1 || n > MaxReplicas {
@@ -95,7 +97,8 @@ func (d *decoder) replicaCount(field string) int {
 }
 
 // epochTable decodes a run-length encoded table of epoch numbers, each at most maxEpoch. It returns
-// nil for a table of zeros.
+// nil for a table of zeros. cells is the number of entries, and field names the table in error
+// messages.
 func (d *decoder) epochTable(field string, cells int, maxEpoch uint64) epochTable {
 	var table epochTable
 	for len(table) < cells {

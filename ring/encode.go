@@ -33,9 +33,9 @@ import (
 // which at least one group must have. An epoch uses the lowest format that can represent it, so
 // that older releases can read it.
 const (
-	epochFormat              = 1
-	dedicatedGroupsFormat    = 2
-	datacenterReplicasFormat = 3
+	epochFormat              = 1 // the basic format: layouts and ownership history
+	dedicatedGroupsFormat    = 2 // adds the buckets whose replication was changed
+	datacenterReplicasFormat = 3 // adds replica counts per datacenter
 	kindStable               = 0 // the epoch has one layout
 	kindJoint                = 1 // a rebalance is in progress, so the epoch has two layouts
 )
@@ -82,6 +82,8 @@ func AppendEpoch(dst []byte, e *Epoch) []byte {
 	return dst
 }
 
+// appendReplicas encodes the replication factor n and, if the format supports them, the replica
+// counts per datacenter.
 func appendReplicas(dst []byte, n int, centers Centers, format byte) []byte {
 	dst = append(dst, byte(n))
 	if format != datacenterReplicasFormat {
@@ -95,6 +97,8 @@ func appendReplicas(dst []byte, n int, centers Centers, format byte) []byte {
 	return dst
 }
 
+// appendHistory encodes the tables that record when partitions changed owners. cells is the number
+// of entries per table. joint is true if a rebalance is in progress.
 func appendHistory(dst []byte, t *ownerHistory, cells int, joint bool) []byte {
 	dst = appendEpochTable(appendEpochTable(dst, t.lastChanged, cells), t.origin, cells)
 	if joint {
@@ -137,7 +141,8 @@ func memberIndexBytes(members int) int {
 	return 2
 }
 
-// appendEpochTable appends the run-length encoding of m, a table with the given number of cells.
+// appendEpochTable appends the run-length encoding of m. cells is the number of entries in the
+// table. It must be passed separately because a table of zeros may be nil.
 func appendEpochTable(dst []byte, m epochTable, cells int) []byte {
 	if m == nil {
 		dst = binary.AppendUvarint(dst, uint64(cells))

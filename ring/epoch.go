@@ -90,17 +90,18 @@ func (e *Epoch) Changed(p, group int) uint64 {
 	return t.lastChanged.cell(cell)
 }
 
-// Origin returns the epoch that began the rebalance through which partition p got its current
-// owners, or 0 if it still has its initial owners. The origin thus serves as a version number of
-// the owner set. A node that has streamed the partition records the origin, so that the record does
-// not count for a later change of owners.
+// Origin returns a version number for partition p's current set of owners. The number is the epoch
+// in which the rebalance to these owners began, or 0 if p still has its initial owners. A node
+// stores this number when it finishes streaming the partition. After a later change of owners, the
+// stored number no longer matches, so the node must stream again.
 func (e *Epoch) Origin(p, group int) uint64 {
 	t, cell := e.historyCell(p, group)
 	return t.origin.cell(cell)
 }
 
-// NextOrigin is like [Epoch.Origin] for the owners that partition p will have after the rebalance.
-// It equals Origin if the partition is not being rebalanced.
+// NextOrigin returns a version number for the set of owners that partition p will have after the
+// rebalance. If p is being rebalanced, the number is the epoch in which the rebalance began.
+// Otherwise it equals [Epoch.Origin], the version number of the current owners.
 func (e *Epoch) NextOrigin(p, group int) uint64 {
 	t, cell := e.historyCell(p, group)
 	if !e.Joint() {
@@ -162,10 +163,11 @@ func (e *Epoch) FenceBucket(requestEpoch uint64, p int, bucket uint64, group int
 	return Stale
 }
 
-// FenceRange is like [Epoch.Fence] for a request that streams the tokens from first to last for all
-// buckets in a replication group. Partitions may have been split since the request was planned. The
-// result is [Stale] if any partition in the range is stale. It is also Stale if a bucket has since
-// left the group, because the response would silently omit that bucket's items.
+// FenceRange checks whether a range streaming request was planned with an outdated ring; see
+// [Epoch.Fence]. The request covers the tokens [first, last] of all buckets in a replication group.
+// After a split, these tokens may span several partitions. The result is [Stale] if any of the
+// partitions has changed owners since requestEpoch. It is also Stale if a bucket has since left the
+// group, because the response would silently omit that bucket's items.
 func (e *Epoch) FenceRange(requestEpoch uint64, first, last Token, group int) Verdict {
 	if requestEpoch <= e.Number && e.lastBucketDepartureEpoch(group) > requestEpoch {
 		return Stale

@@ -5,6 +5,7 @@ package ring
 // epoch, so epochs can share it.
 type epochTable []uint64
 
+// cell returns the epoch number at index i, or 0 if the table is nil.
 func (m epochTable) cell(i int) uint64 {
 	if m == nil {
 		return 0

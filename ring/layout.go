@@ -36,13 +36,13 @@ type Member struct {
 // Methods that take a partition p panic if it is outside [0, Partitions()). Obtain partitions from
 // [Layout.PartitionOf] or by iteration, never from unvalidated input.
 type Layout struct {
-	version        uint64
+	version        uint64   // chosen by the creator; a rebalance must target a higher version
 	members        []Member // sorted by ID
 	replicas       int      // length of each owner list
 	partitionShift uint     // token >> partitionShift is the partition
 	topology
 	owners []uint16 // owner lists of all partitions, concatenated, as member indexes
-	ids    []NodeID // the contents of owners, as node IDs
+	ids    []NodeID // the same owner lists, as node IDs
 
 	// preferenceCache holds, for each partition, the first nodes of its preference list: the owners
 	// and their fallbacks. It is filled lazily without a lock, because concurrent callers store
@@ -97,6 +97,7 @@ func (l *Layout) Member(id NodeID) (Member, bool) {
 	return Member{}, false
 }
 
+// memberIndex returns the index of node id in l.members, and reports whether the node is a member.
 func (l *Layout) memberIndex(id NodeID) (int, bool) {
 	return slices.BinarySearchFunc(l.members, id, func(m Member, id NodeID) int { return m.ID.Compare(id) })
 }

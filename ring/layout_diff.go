@@ -13,6 +13,8 @@ type layoutDiff struct {
 	unmatched      []int // scratch space: members seen in only one of the two compared owner lists
 }
 
+// compareLayouts matches the members of the old layout a with those of the new layout b, so that
+// their owner lists can be compared.
 func compareLayouts(a, b *Layout) *layoutDiff {
 	d := &layoutDiff{a: a, b: b, memberIndexInB: make([]int, len(a.members)), unmatched: make([]int, 0, 2*MaxReplicas)}
 	common := make([][2]int, 0, len(a.members)) // old and new datacenter index of each node in both layouts
@@ -84,8 +86,8 @@ func (d *layoutDiff) setsDiffer(a, b []uint16) bool {
 	return len(d.unmatched) > 0
 }
 
-// toggleUnmatched adds member to the unmatched set, or removes it if the other list already added
-// it.
+// toggleUnmatched adds member to d.unmatched, or removes it if it is already there. After a call
+// for every member of two owner lists, d.unmatched holds the members that are in only one list.
 func (d *layoutDiff) toggleUnmatched(member int) {
 	for i, other := range d.unmatched {
 		if other == member {

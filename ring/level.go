@@ -86,12 +86,14 @@ func (l *Layout) NodesIn(datacenter string) int {
 	return 0
 }
 
-// Groups returns the result of [Epoch.Owners], grouped by datacenter.
+// Groups returns the current owners of partition p, grouped by datacenter. The group argument is a
+// replication group number, and is unrelated to the [Group] type.
 func (e *Epoch) Groups(p, group int) []Group {
 	return e.basePlacement(group).ownersByDC(e.basePartition(p))
 }
 
-// NextGroups returns the result of [Epoch.NextOwners], grouped by datacenter.
+// NextGroups returns the owners that partition p will have after the current rebalance, grouped by
+// datacenter.
 func (e *Epoch) NextGroups(p, group int) []Group { return e.nextPlacement(group).ownersByDC(p) }
 
 // DatacenterOf returns the datacenter of a node and reports whether the node is a member of e.Base

@@ -8,9 +8,9 @@ type ownerHistory struct {
 	nextOrigin  epochTable // like origin, for the future owners; set only during a rebalance
 }
 
-// begin returns the ownership history for the epoch that starts a rebalance. The caller then calls
-// markMoved for each partition whose owners change, which is safe because the result has its own
-// lastChanged and nextOrigin tables.
+// begin returns the ownership history for the epoch that starts a rebalance. The caller must then
+// call markMoved on the result for each partition whose owners change. The tables that markMoved
+// modifies are copies, so t is unaffected.
 //
 // The rebalance divides each partition into the given number of parts (1 means no split). columns
 // is the number of replication groups, and cells is the number of entries per table after the
@@ -46,12 +46,15 @@ func (t *ownerHistory) lastChangedAfterRebalance(cells int, epoch uint64) epochT
 }
 
 // commit returns the history for the epoch that completes a rebalance and adopts the new owners.
+// cells is the number of entries per table.
 func (t *ownerHistory) commit(cells int, epoch uint64) ownerHistory {
 	return ownerHistory{lastChanged: t.lastChangedAfterRebalance(cells, epoch), origin: t.nextOrigin}
 }
 
 // abort returns the history for the epoch that cancels a rebalance. That epoch restores the old
-// owners and undoes any partition split. See begin for parts, columns and cells.
+// owners and undoes any partition split. parts is the number of pieces into which each partition
+// was split, columns is the number of replication groups, and cells is the number of entries in
+// each table of t.
 func (t *ownerHistory) abort(parts, columns, cells int, epoch uint64) ownerHistory {
 	return ownerHistory{lastChanged: t.lastChangedAfterRebalance(cells, epoch).unsplit(parts, columns),
 		origin: t.origin.unsplit(parts, columns)}

@@ -21,13 +21,13 @@ type placement struct {
 type dcPlacement struct {
 	replicasPerDC    []int                        // owners per datacenter, capped at its number of nodes
 	numOwningMembers int                          // number of members that appear in some owner list
-	owners           []atomic.Pointer[memberList] // indexed by partition
-	coordinators     []atomic.Pointer[memberList] // indexed by partition
+	owners           []atomic.Pointer[memberList] // cached owners of each partition
+	coordinators     []atomic.Pointer[memberList] // cached owners and fallbacks of each partition
 }
 
 // memberList is a list of nodes, both as member indexes and as IDs.
 type memberList struct {
-	members []uint16
+	members []uint16 // indexes into Layout.members
 	ids     []NodeID
 }
 

@@ -76,6 +76,7 @@ func (pl *planner) plan() {
 	pl.diversifyZonePairs()
 }
 
+// layout converts the planned owner lists into a Layout with the given version.
 func (pl *planner) layout(version uint64) *Layout {
 	owners := make([]uint16, len(pl.cells))
 	for i, node := range pl.cells {

@@ -9,7 +9,8 @@ import (
 // typicalReplicas is the replication factor of nearly all buckets. The planner optimizes for it.
 const typicalReplicas = 3
 
-// newOwnerCost[N-1] is the cost of giving a partition a new owner at replication factor N.
+// newOwnerCost[N-1] is the cost of giving a partition a new owner at replication factor N. A new
+// owner must stream the partition. The cost is highest at N=3, where nearly all data is stored.
 var newOwnerCost = [MaxReplicas]int{1, 1, typicalReplicas - 1: 8, 1, 1, 1, 1}
 
 const (
@@ -52,8 +53,9 @@ type annealer struct {
 	// surplusSlots[(N-1)*len(members)+node] is the number of partitions that the node owns at
 	// replication factor N, minus the fewest that it may own in a balanced layout.
 	surplusSlots []int
-	// moveCost[to][from] is the cost of moving a node between two positions of an owner list. from
-	// equals replicas if the node was not in the list.
+	// moveCost[i][j] is the data movement cost of putting a node at position i of an owner list if
+	// it was at position j in the previous layout. For a node that was not in the list, j is the
+	// length of the list.
 	moveCost  [][]int
 	rowCosts  []int // data movement cost of each row (partition)
 	totalCost int   // sum of rowCosts
@@ -71,7 +73,7 @@ type annealer struct {
 	// of that zone. It is nil unless diversifyZonePairs is running.
 	pairCounts []int
 
-	inverseTemp              int              // inverse temperature; see acceptsMove
+	inverseTemp              int              // the higher, the less often a cost increase is accepted
 	scratchRowP, scratchRowQ [MaxReplicas]int // scratch space for two modified owner lists
 }
 
@@ -156,6 +158,8 @@ func (a *annealer) coolDown(attempts int) {
 	}
 }
 
+// newAnnealer returns an annealer that modifies pl's owner lists in place. pass seeds the random
+// number generator, so that each annealing pass tries different changes.
 func newAnnealer(pl *planner, pass int) *annealer {
 	counts := pl.countColumns(pl.cells)
 	a := &annealer{
@@ -191,8 +195,9 @@ func newAnnealer(pl *planner, pass int) *annealer {
 	return a
 }
 
-// minCost returns a lower bound on the cost of any layout in which each node owns as many
-// partitions as it does now.
+// minCost returns a lower bound on the data movement cost of any layout in which each node owns as
+// many partitions as it does now. A node whose partition count has grown by k must stream at least
+// k partitions, whichever ones it gets.
 func (a *annealer) minCost() (cost int) {
 	for m, slots := range a.partitionsGained() {
 		cost += slots * newOwnerCost[m]
@@ -221,7 +226,7 @@ func (a *annealer) setRowCost(p, cost int) {
 // rowSet is a set of partition numbers (rows of the planner's grid) with constant-time insertion,
 // removal and random selection.
 type rowSet struct {
-	rows  []int
+	rows  []int // the partitions in the set, in no particular order
 	index []int // position of each row in rows, or emptyCell if absent
 }
 
@@ -229,6 +234,7 @@ func newRowSet(partitions int) rowSet {
 	return rowSet{index: slices.Repeat([]int{emptyCell}, partitions)}
 }
 
+// setPresent adds partition p to the set if present is true, and removes it otherwise.
 func (s *rowSet) setPresent(p int, present bool) {
 	switch idx := s.index[p]; {
 	case present && idx == emptyCell:
@@ -248,7 +254,8 @@ func (a *annealer) addToRowsByNode(p, m, node int) {
 	*rows = append(*rows, p)
 }
 
-// removeFromRowsByNode undoes addToRowsByNode.
+// removeFromRowsByNode records in a.rowsByNode that node is no longer at position m of partition
+// p's owner list.
 func (a *annealer) removeFromRowsByNode(p, m, node int) {
 	rows := &a.rowsByNode[m*len(a.members)+node]
 	idx, last := a.indexInRowsByNode[p*a.replicas+m], (*rows)[len(*rows)-1]
@@ -256,17 +263,18 @@ func (a *annealer) removeFromRowsByNode(p, m, node int) {
 	*rows = (*rows)[:len(*rows)-1]
 }
 
-// acceptsMove reports whether to make a move that increases the cost by delta (the Metropolis
-// criterion).
+// acceptsMove decides whether to make a change to the layout that adds delta to the data movement
+// cost. It always accepts if delta <= 0, and otherwise with probability 2^-(inverseTemp*delta).
+// This is the Metropolis criterion of simulated annealing.
 func (a *annealer) acceptsMove(delta int) bool {
 	exponent := delta * a.inverseTemp
 	return exponent <= 0 || exponent < 64 && a.rng.next()>>(64-exponent) == 0
 }
 
-// tryRandomMove tries one random change to a partition's owner list. It picks a partition that
-// moves data to an existing node, or that is owned by a joining node. A joining node streams the
-// same amount whichever partitions it gets, and relocating it often lets an existing node keep its
-// previous position.
+// tryRandomMove tries one random change to a partition's owner list. It usually picks a partition
+// that moves data to an existing node, because that movement may be avoidable. Sometimes it picks a
+// partition of a joining node instead, and tries to give the position back to a previous owner. The
+// joining node gets another partition in exchange, so the amount that it streams is unchanged.
 func (a *annealer) tryRandomMove() {
 	m := a.rng.intN(a.replicas)
 	if len(a.newNodes) > 0 && a.rng.intN(4) == 0 {

@@ -70,9 +70,10 @@ func (pl *planner) expandSearch(m int, queue, rows []int, steps []pathStep) (new
 // partition in which a node loses its position, and replacement is the node that takes it.
 type pathStep struct{ row, replacement int }
 
-// applyPath applies the augmenting path that placeByAugmenting found. The path starts at node and
-// ends at last. last fills the empty position m of partition p. Every other node on the path takes
-// the position that its successor vacates.
+// applyPath applies the chain of replacements that placeByAugmenting found, all at position m of
+// the owner lists. For example, in the chain A, B, C, node A replaces B in one list, B replaces C
+// in another, and C fills the empty position in partition p's list. The node argument is then A,
+// and last is C. steps[n] says where node n is replaced, and by which node.
 func (pl *planner) applyPath(m, node, last, p int, steps []pathStep) {
 	pl.forceSetCell(p, m, last)
 	for last != node {

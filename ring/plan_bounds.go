@@ -17,8 +17,9 @@ type slotBounds struct {
 	exchangePool []int
 }
 
-// computeBounds returns how many partitions each node may own in a balanced layout. quota is one
-// balanced distribution, in the format that planner.quotas returns.
+// computeBounds returns how many partitions each node may own in a balanced layout. quota describes
+// one balanced layout: quota[m*len(members)+node] is the number of owner lists that have the node
+// at position m.
 func (pl *planner) computeBounds(quota []int) *slotBounds {
 	members, numPools := len(pl.members), 1+len(pl.dcSize)+len(pl.zoneSize)
 	b := &slotBounds{make([]int, len(quota)), make([]bool, len(quota)), nil}
@@ -99,9 +100,9 @@ func (pl *planner) exchangePools(m int, total []int) (pool []int) {
 	return pool
 }
 
-// slotPriority ranks a node for receiving another partition, given that it already has slots
-// partitions. The node with the lowest value is next. The value is the reciprocal of the quotient
-// in the Sainte-Laguë apportionment method (see quotas).
+// slotPriority ranks a node for receiving another partition. slots is the number of partitions that
+// the node already has. The node with the lowest value is next, which keeps partition counts
+// proportional to weights (the Sainte-Laguë apportionment method; see planner.quotas).
 func (pl *planner) slotPriority(node, slots int) float64 {
 	return float64(2*slots+1) / float64(pl.members[node].Weight)
 }

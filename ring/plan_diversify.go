@@ -3,9 +3,9 @@ package ring
 const (
 	// diversifyAttempts is the number of swaps that diversifyZonePairs tries per partition.
 	diversifyAttempts = 64
-	// maxPairCounts limits the number of (node, zone) pairs that diversifyZonePairs tracks. A ring
-	// with more pairs skips that step. It has so many zones that each zone is already absent from
-	// plenty of owner lists.
+	// maxPairCounts limits the number of (node, zone) pairs that diversifyZonePairs tracks. Above
+	// the limit, diversifyZonePairs does nothing. Such a ring has so many zones that each zone is
+	// already absent from plenty of owner lists, which leaves room for a node that joins the zone.
 	maxPairCounts = 1 << 20
 )
 

@@ -1,9 +1,10 @@
 package ring
 
-// assignOpenCells gives position m of the owner lists to nodes that hold that position less often
-// than their quota requires. The nodes take one partition at a time, round-robin, so that no node
-// is left with only the partitions that are hard to fill. A node can take only a position that is
-// empty or whose holder exceeds its quota, so it may remain below its own quota.
+// assignOpenCells gives position m of the owner lists to nodes that are below their quota. A node's
+// quota is the number of lists in which it should hold that position. The nodes take one partition
+// at a time, round-robin, so that no node is left with only the partitions that are hard to fill. A
+// node can take only a position that is empty or whose holder is above quota. Some nodes may
+// therefore remain below quota.
 func (pl *planner) assignOpenCells(m int) {
 	open := pl.groupByNewOwnerCount(pl.reassignableRows(m))
 	lost := pl.formerRowsByNode()
@@ -42,7 +43,8 @@ func (pl *planner) reassignableRows(m int) []int {
 	return open
 }
 
-// nodesBelowQuota returns the nodes that need position m in more owner lists to meet their quota.
+// nodesBelowQuota returns the nodes that hold position m in fewer owner lists than a balanced
+// layout requires.
 func (pl *planner) nodesBelowQuota(m int) []int {
 	var pending []int
 	for node := range pl.members {
@@ -93,9 +95,10 @@ func (pl *planner) groupByNewOwnerCount(rows []int) [][]int {
 	return groups
 }
 
-// findOpenRow returns a partition in whose owner list node can take position m. It first tries the
-// partitions in lost, which node owned in the previous layout. It then tries each group in open,
-// which is the result of groupByNewOwnerCount. pass seeds the choice within a group.
+// findOpenRow returns a partition in whose owner list node can take position m. There are two sets
+// of candidates. The lost slice is tried first, and lists the partitions that node owned in the
+// previous layout but no longer does. The open slice holds all candidates, grouped so that
+// partitions with the fewest new owners come first. pass seeds the choice within a group.
 func (pl *planner) findOpenRow(m, node int, lost []int, open [][]int, pass uint64) (p int, ok bool) {
 	for _, p := range lost {
 		if pl.isReassignable(p, m) && pl.fits(p, m, node) {
@@ -110,10 +113,10 @@ func (pl *planner) findOpenRow(m, node int, lost []int, open [][]int, pass uint6
 	return 0, false
 }
 
-// probeOpenRows returns a partition from open in whose owner list node can take position m. It
-// starts at a pseudorandom index, so that each node shares partitions with many others and the load
-// of a failed node is spread widely. Along the way, it drops partitions from open if position m is
-// no longer reassignable.
+// probeOpenRows searches the partitions in *open for one in whose owner list node can take position
+// m. The search starts at a pseudorandom index. Each node thus shares partitions with many others,
+// and the load of a failed node is spread widely. Partitions whose position m is no longer
+// available to any node are removed from *open along the way.
 func (pl *planner) probeOpenRows(m, node int, open *[]int, pass uint64) (p int, ok bool) {
 	rows := *open
 	if len(rows) == 0 {
@@ -149,9 +152,9 @@ func hashInts(numbers ...uint64) uint64 {
 	return h
 }
 
-// releaseSurplus removes nodes from position m of the owner lists until no node exceeds its quota
-// for that position. It handles the surplus that assignOpenCells could not give directly to other
-// nodes.
+// releaseSurplus handles nodes that hold position m in more owner lists than a balanced layout
+// allows. It empties the position in the excess lists. These are the positions that assignOpenCells
+// could not give directly to other nodes.
 func (pl *planner) releaseSurplus(m int) {
 	for p := range pl.partitions {
 		if node := pl.row(p)[m]; node != emptyCell && *pl.unmetQuotaAt(m, node) < 0 {
@@ -180,11 +183,11 @@ func (pl *planner) fillColumn(m int) {
 	pl.fillRemainingHoles(m)
 }
 
-// fillRemainingHoles assigns position m in the owner lists where it is still empty, even if a node
-// then gets more partitions than its quota. Among the nodes that the placement constraints allow,
-// it picks the one furthest below its quota. If there is none, it removes conflicting nodes from
-// later positions. Each node's resulting surplus or shortfall carries over to position m+1, if
-// there is one.
+// fillRemainingHoles assigns position m in the owner lists where it is still empty, even if that
+// unbalances the layout. Among the nodes that the placement constraints allow, it picks the one
+// furthest below its target number of partitions (its quota). If no node is allowed, it makes room
+// by removing conflicting nodes from later positions. Finally, it adjusts each node's quota for
+// position m+1 to compensate for any surplus or shortfall at m.
 func (pl *planner) fillRemainingHoles(m int) {
 	for p := range pl.partitions {
 		if pl.row(p)[m] != emptyCell {
@@ -213,8 +216,8 @@ func (pl *planner) fillRemainingHoles(m int) {
 	}
 }
 
-// quotaDeficit returns how many more partitions node needs to meet its quotas for owner list
-// positions m and m+1.
+// quotaDeficit returns the number of additional owner lists in which node needs position m or m+1
+// for the layout to be balanced. It is negative if node holds these positions too often.
 func (pl *planner) quotaDeficit(m, node int) int {
 	n := *pl.unmetQuotaAt(m, node)
 	if m+1 < pl.replicas {

@@ -39,8 +39,9 @@ type newNodeInserter struct {
 	insertedPerRow []int // per partition: number of new nodes inserted
 	numCandidates  int   // partitions to compare for each insertion
 
-	// maxBalancedN is the highest replication factor at which an insertion must leave every node
-	// its minimum partition count. insert lowers it if no such insertion exists.
+	// maxBalancedN limits which nodes an insertion may displace. At replication factors up to
+	// maxBalancedN, no node may fall below its minimum partition count. The insert method lowers
+	// maxBalancedN if it finds no insertion that obeys this rule.
 	maxBalancedN int
 	// current is the candidate insertion being built, and best is the highest-scoring one so far.
 	current, best displacementChain
@@ -52,13 +53,14 @@ type displacementChain struct {
 	row       int              // the partition, or emptyCell if no chain has been found
 	oldRow    []int            // the owner list before the insertion
 	newRow    [MaxReplicas]int // the owner list after the insertion
-	displaced [MaxReplicas]int // at index N-1: the node that is no longer among the first N owners
-	score     int64            // higher is better
+	displaced [MaxReplicas]int // displaced[N-1] is the node that is pushed out of the first N owners
+	score     int64            // higher is better; rewards taking partitions from overloaded nodes
 }
 
-// insertNewNodes inserts the new nodes into pl.initialCells. It does nothing if insertion alone
-// cannot produce a valid layout. That is the case if existing nodes must also gain partitions, or
-// if existing owner lists violate the zone constraints.
+// insertNewNodes inserts the joining nodes into the previous layout's owner lists
+// (pl.initialCells). It does nothing if insertion alone cannot produce a valid layout. That is the
+// case if existing nodes must also gain partitions, or if existing owner lists violate the zone
+// constraints.
 func (pl *planner) insertNewNodes() {
 	if !pl.onlyAddsNodes || len(pl.newNodes) == 0 || len(pl.newNodes) == len(pl.members) || !pl.initialCellsValid() {
 		return
@@ -91,6 +93,8 @@ func (pl *planner) initialCellsValid() bool {
 	return true
 }
 
+// newInserter prepares to insert the joining nodes into pl's previous owner lists.
+// quota[m*len(members)+node] is the number of lists in which the node should have position m.
 func newInserter(pl *planner, quota []int) *newNodeInserter {
 	members := len(pl.members)
 	j := &newNodeInserter{
@@ -135,8 +139,8 @@ func (j *newNodeInserter) insertAll(slots []int) {
 	}
 }
 
-// isBalanced reports whether the new nodes have received all their partitions and every node's
-// partition count is within slotBounds.
+// isBalanced reports whether the new nodes have received all their partitions and every other node
+// owns its fair share, up to rounding (see slotBounds).
 func (j *newNodeInserter) isBalanced() bool {
 	for idx, surplus := range j.surplusSlots {
 		if surplus != 0 && !(surplus == 1 && j.allowExtra[idx]) {

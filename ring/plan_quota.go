@@ -54,8 +54,8 @@ func (pl *planner) quotas() []int {
 type slotHeap struct {
 	weight        []uint64 // weight of each node, by member index
 	assignedSlots []int    // per node: slots assigned so far, over all owner list positions
-	// previousSlots is like assignedSlots for the layout from which planning starts. It breaks ties
-	// in favor of a node that already has the data.
+	// previousSlots counts each node's slots in the layout from which planning starts, over the
+	// positions handled so far. It breaks ties in favor of a node that already has the data.
 	previousSlots []int
 	nodes         []int // the heap of member indexes
 }

@@ -1,10 +1,10 @@
 package ring
 
-// reorderRows moves nodes within their owner lists (rows), so that the number of lists in which
-// each node holds position m gets closer to its target (quota). Such a move is cheap, because the
-// node already owns the partition at the higher replication factors. Only owners that are above
-// their quota move or leave. reorderRows tries three kinds of move, best first: trySwapInRow,
-// tryDemoteOwner and tryPromoteOwner.
+// reorderRows improves the balance at position m by moving nodes within their owner lists (rows).
+// Each node should hold each position in a target number of lists, its quota. A node gives up a
+// position only if it is above that quota. Moving a node within a list is cheap, because the node
+// already owns the partition at the higher replication factors. reorderRows tries three kinds of
+// move, best first: trySwapInRow, tryDemoteOwner and tryPromoteOwner.
 func (pl *planner) reorderRows(m int) {
 	if !pl.hasPrevious {
 		return
@@ -22,18 +22,21 @@ func (pl *planner) reorderRows(m int) {
 	}
 }
 
-// aboveQuota reports whether node holds position m in more owner lists than its quota allows.
+// aboveQuota reports whether node holds position m in more owner lists than a balanced layout
+// allows.
 func (pl *planner) aboveQuota(m, node int) bool {
 	return node != emptyCell && *pl.unmetQuotaAt(m, node) < 0
 }
 
-// belowQuota reports whether node holds position m in fewer owner lists than its quota requires.
+// belowQuota reports whether node holds position m in fewer owner lists than a balanced layout
+// requires.
 func (pl *planner) belowQuota(m, node int) bool {
 	return node != emptyCell && *pl.unmetQuotaAt(m, node) > 0
 }
 
-// trySwapInRow swaps the nodes at positions m and x of partition p's owner list if that brings both
-// closer to their quotas. It reports whether it swapped them.
+// trySwapInRow swaps the nodes at positions m and x of partition p's owner list if that improves
+// the balance: each node must hold its new position in too few lists. It reports whether it swapped
+// them.
 func (pl *planner) trySwapInRow(p, m, x int) bool {
 	first, later := pl.row(p)[m], pl.row(p)[x]
 	if !pl.belowQuota(m, later) || !pl.aboveQuota(x, later) || !pl.belowQuota(x, first) {
@@ -42,9 +45,10 @@ func (pl *planner) trySwapInRow(p, m, x int) bool {
 	return pl.trySetCellPair(p, m, later, x, first)
 }
 
-// tryDemoteOwner moves the node at position m of partition p's owner list to the later position
-// x. The node that was at x leaves the list, and a node from pending takes position m. It reports
-// whether it made the move.
+// tryDemoteOwner moves the node at position m of partition p's owner list to the later position x.
+// The node that was at x leaves the list. pending lists the nodes that need position m in more
+// lists, and one of them takes the vacated position. tryDemoteOwner reports whether it made the
+// move.
 func (pl *planner) tryDemoteOwner(p, m, x int, pending []int) bool {
 	first, later := pl.row(p)[m], pl.row(p)[x]
 	if !pl.belowQuota(x, first) || !pl.aboveQuota(x, later) {

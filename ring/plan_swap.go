@@ -46,13 +46,11 @@ func (pl *planner) placeBySwap(m, node int, holes []int) ([]int, bool) {
 	return holes[:len(holes)-1], true
 }
 
-// swapCandidates returns up to limit partitions that placeBySwap can use as the other side of a
-// swap. A partition qualifies if its owner list has room for node: the owners before position m do
-// not conflict with node, and the owner at m is not interchangeable with node.
-//
-// In other words, node is not at positions 0 to m of the list. Nor has its datacenter or zone been
-// used in the round-robin pass that includes position m (see assignPasses), unless that pass starts
-// at m.
+// swapCandidates returns partitions with which placeBySwap can exchange owners to make room for
+// node at position m. limit is the maximum number of results. A partition qualifies if both
+// conditions hold for its owner list. First, node could take position m without conflicting with an
+// earlier owner. Second, the placement constraints distinguish node from the owner now at m (see
+// interchangeable); otherwise an exchange could not resolve the conflict.
 func (pl *planner) swapCandidates(m, node, limit int) []int {
 	var rows []int
 	start := int(hashInts(uint64(m), uint64(node)) % uint64(pl.partitions))
@@ -128,6 +126,7 @@ func (pl *planner) clearConflicts(row []int, m int) {
 	}
 }
 
+// applySwap replaces the owner lists of partitions t.p and t.q with the lists that t proposes.
 func (pl *planner) applySwap(t *rowSwap) {
 	pl.setRow(t.p, t.rowP[:pl.replicas])
 	if t.p != t.q {

@@ -22,21 +22,22 @@ const emptyCell = -1
 // more edges than there are partitions, so such a coloring exists. planSwap implements the
 // recoloring step of the proof.
 type planner struct {
-	members []Member
+	members []Member // nodes of the new layout, sorted by ID
 	topology
-	partitions int
+	partitions int // number of partitions, and so the number of rows
 	replicas   int // length of each owner list, and so the number of columns
 	// An owner list takes nodes from the datacenters in round-robin passes (see assignPasses).
 	// dcPassByColumn[m] is the number of the pass that position m belongs to.
 	dcPassByColumn []int
-	// Each datacenter rotates through its zones in the same way. zonePassByDC[d][i] is the number
-	// of the pass over datacenter d's zones in which d supplies its i-th node, counting from 0.
+	// The nodes that one datacenter supplies to an owner list come from its zones in round-robin
+	// passes too. zonePassByDC[d][i] is the number of the pass that datacenter d's i-th node
+	// belongs to. For example, a datacenter with two large zones has [0 0 1 1 ...].
 	zonePassByDC [][]int
 
 	hasPrevious   bool // whether there is a previous layout
 	onlyAddsNodes bool // whether all previous members remain, unchanged
-	// previousCells holds the previous layout's owner lists in the format of cells. Nodes that have
-	// left the ring appear as emptyCell.
+	// previousCells holds the previous layout's owner lists, concatenated, as member indexes. Nodes
+	// that have left the ring appear as emptyCell.
 	previousCells []int
 	isNew         []bool // for each node, whether it owned nothing in the previous layout
 	newNodes      []int  // the nodes for which isNew is true
@@ -220,8 +221,9 @@ func (pl *planner) fits(p, m, node int) bool {
 	return true
 }
 
-// copyValidInitialCells copies pl.initialCells into pl.cells. If zones have changed, some owners
-// may now violate the zone constraints. Their cells stay empty.
+// copyValidInitialCells fills the owner lists being planned (pl.cells) with their starting values
+// (pl.initialCells). If zones have changed, some owners may now violate the zone constraints. Their
+// positions stay empty.
 func (pl *planner) copyValidInitialCells() {
 	for p := range pl.partitions {
 		for m := range pl.replicas {

@@ -33,8 +33,8 @@ func (l *Layout) IsGuardian(p, n int, id NodeID) bool {
 	return slices.Contains(l.Guardians(p, n), id)
 }
 
-// Preflist returns the targets of a sloppy quorum request for partition p; see
-// [Layout.AppendPreflist].
+// Preflist returns the targets of a sloppy quorum request for partition p at replication factor n:
+// the owners that are up, and fallbacks for those that are down. See [Layout.AppendPreflist].
 func (l *Layout) Preflist(p, n int, up func(NodeID) bool) []Target {
 	return l.AppendPreflist(nil, p, n, up)
 }

@@ -46,9 +46,8 @@ type NodeChange struct {
 	// node is leaving.
 	Wanted float64
 	// Pull is the number of partitions that the node must stream, and New is how many of them it
-	// does not yet own. The two can differ because every owner in the new layout streams a
-	// partition whose owner set changes. Even a node that already owns the partition does so, to
-	// ensure that its replica is complete.
+	// does not yet own. When a partition's owner set changes, even the owners that stay stream it,
+	// to ensure that their replicas are complete. Pull can therefore exceed New.
 	Pull, New int
 }
 
@@ -65,10 +64,12 @@ type PartitionMove struct {
 // ZoneSpread describes the worst zone diversity in a layout. It considers the first 1, 2, ..., N
 // owners of every partition.
 type ZoneSpread struct {
-	// Partition and Prefix identify the worst case: the first Prefix owners of Partition. If every
-	// partition is spread optimally, Partition is 0 and Prefix is N.
+	// Partition is the number of the worst-spread partition. Prefix is a number of owners, counted
+	// from the start of its owner list, at which the spread is worst. If every partition is spread
+	// optimally, Partition is 0 and Prefix is N.
 	Partition, Prefix int
-	// Zones is the number of distinct zones in that prefix, and Want is the best possible number.
+	// Zones is the number of distinct zones among those owners, and Want is the best possible
+	// number.
 	Zones, Want int
 }
 
@@ -101,6 +102,8 @@ func (e *Epoch) Preview(next *Layout, groups []int, resizes ...Resize) (*Preview
 	return v, nil
 }
 
+// nodeChanges returns how the rebalance in progress changes each node's share of a replication
+// group. The result covers the members of both layouts and is sorted by node ID.
 func (e *Epoch) nodeChanges(group int) []NodeChange {
 	nodes := make([]NodeChange, 0, len(e.Next.members)+1)
 	for _, m := range e.Next.members {
@@ -143,8 +146,9 @@ func (s placement) idealShares() []float64 {
 	return out
 }
 
-// fillPartitionCounts sets the Before, After, Pull and New counts in nodes, which must list the
-// members of both layouts sorted by ID.
+// fillPartitionCounts counts the partitions that each node owns before and after the rebalance, and
+// those that it must stream. It stores the counts in nodes, which must list the members of both
+// layouts sorted by ID.
 func (e *Epoch) fillPartitionCounts(nodes []NodeChange, group int) {
 	nodeIndexes := func(l *Layout) []int {
 		indexes := make([]int, len(l.members))
@@ -175,6 +179,8 @@ func (e *Epoch) fillPartitionCounts(nodes []NodeChange, group int) {
 	}
 }
 
+// partitionMoves returns the old and new owners of each partition that is being rebalanced in a
+// replication group.
 func (e *Epoch) partitionMoves(group int) (moves []PartitionMove) {
 	for p := range e.Partitions() {
 		if e.Moves(p, group) {

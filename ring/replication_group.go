@@ -204,6 +204,8 @@ func (e *Epoch) beginDedicatedGroups(prev *Epoch, resizes []Resize) error {
 	return nil
 }
 
+// validateResize checks a request to change a bucket's replication. duplicate is true if the same
+// rebalance has another request for that bucket.
 func (e *Epoch) validateResize(r Resize, duplicate bool) error {
 	current, dedicated := e.Resized(e.Column(r.Bucket, r.Made))
 	if !dedicated {

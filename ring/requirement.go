@@ -8,8 +8,9 @@ type ownerRequirement struct {
 	need   int
 }
 
-// addRequirement adds to reqs the requirement that need of the given owners satisfy a condition. If
-// reqs already has an entry for the same owners, that entry keeps the higher count.
+// addRequirement appends ownerRequirement{owners, need} to reqs, with need clamped to [1,
+// len(owners)]. If reqs already has an entry for the same owners, that entry gets the higher of the
+// two counts instead.
 func addRequirement(reqs []ownerRequirement, owners []NodeID, need int) []ownerRequirement {
 	need = clampQuorum(len(owners), need)
 	for i := range reqs {

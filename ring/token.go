@@ -57,8 +57,10 @@ func TokenOf(bucket uint64, partitionKey []byte) Token {
 	return Token(fmix64(h1) + fmix64(h2))
 }
 
+// mixK1 scrambles the first 8 bytes of a 16-byte murmur3 block.
 func mixK1(k uint64) uint64 { return bits.RotateLeft64(k*murmurC1, 31) * murmurC2 }
 
+// mixK2 scrambles the last 8 bytes of a 16-byte murmur3 block.
 func mixK2(k uint64) uint64 { return bits.RotateLeft64(k*murmurC2, 33) * murmurC1 }
 
 // readPartialWord decodes fewer than 8 bytes as a little-endian integer.

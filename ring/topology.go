@@ -5,12 +5,12 @@ import "slices"
 // topology maps members to zones and datacenters (DCs). Zones and datacenters are indexed in name
 // order.
 type topology struct {
-	memberZone []uint16 // zone of each member
+	memberZone []uint16 // zone index of each member
 	zoneSize   []int    // number of members in each zone
-	zoneDC     []uint16 // datacenter of each zone
+	zoneDC     []uint16 // datacenter index of each zone
 	dcNames    []string // name of each datacenter
 	dcSize     []int    // number of members in each datacenter
-	dcZones    [][]int  // zones of each datacenter
+	dcZones    [][]int  // zone indexes of each datacenter
 	allDCs     []int    // the datacenter indexes 0, 1, ...
 }
 

@@ -9,6 +9,7 @@ func (l *Layout) buildPreference(p, size int) []NodeID {
 	return l.nodeIDs(w.list[:size])
 }
 
+// nodeIDs converts indexes into l.members to node IDs.
 func (l *Layout) nodeIDs(members []uint16) []NodeID {
 	ids := make([]NodeID, len(members))
 	for i, m := range members {
@@ -40,15 +41,15 @@ func (l *Layout) firstPerDatacenter(p int, quota []int, numListed int) []uint16 
 type preferenceWalker struct {
 	layout     *Layout
 	visited    []bool           // whether the walk has reached each member, by member index
-	zoneCounts []int            // nodes in list from each zone
-	dcCounts   []int            // nodes in list from each datacenter
+	zoneCounts []int            // number of nodes in the preference list so far, by zone index
+	dcCounts   []int            // number of nodes in the preference list so far, by datacenter index
 	zonePasses []roundRobinPass // current round-robin pass over the zones of each datacenter
 	dcPass     roundRobinPass   // current round-robin pass over the datacenters
 	deferred   []uint16         // visited members that are waiting for a later pass
 	list       []uint16         // the preference list so far, as member indexes
-	// quota, if not nil, is the number of nodes required from each datacenter. The list then need
-	// not alternate between datacenters. The nodes of any one datacenter still appear in the same
-	// order.
+	// quota[d] is the number of nodes that the caller needs from datacenter d. If quota is not nil,
+	// the walker does not alternate between datacenters. This does not affect the order of the
+	// nodes within each datacenter.
 	quota []int
 }
 
@@ -119,7 +120,7 @@ func (w *preferenceWalker) isEligible(m uint16) bool {
 	return (w.quota != nil || w.dcCounts[d] == w.dcPass.startCount) && w.zoneCounts[z] == w.zonePasses[d].startCount
 }
 
-// belowQuota reports whether the list has fewer nodes from some datacenter than its quota.
+// belowQuota reports whether the preference list still needs more nodes from some datacenter.
 func (w *preferenceWalker) belowQuota() bool {
 	for d, n := range w.quota {
 		if w.dcCounts[d] < n {
