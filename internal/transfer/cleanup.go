@@ -37,7 +37,7 @@ func (mv *Mover) CleanUpRanges(ctx context.Context, e *ring.Epoch, quorums []rin
 		maxPause = departedCleanupInterval
 	}
 	pauses := backoff.Policy{Min: minCleanupInterval, Max: maxPause}.Start()
-	droppedItems := 0 // since the last summary in the log
+	droppedItems := 0 // items deleted since the last "finished deleting" log message
 	for workers.Sleep(ctx, backoff.CenteredJitter(pauses.Next(), mv.opts.Rand.Uint64())) {
 		leftovers := LeftoverRanges(e, mv.opts.Self, quorums, mv.HasData)
 		if len(leftovers) > 0 {

@@ -83,10 +83,10 @@ func differingSubranges(rng storage.Transfer, local, remote []merkle.Hash) (subr
 	return subranges
 }
 
-// compareHashes fetches the source's Merkle hashes and returns the subranges that differ and must
-// be read. It also records the source's watermarks (see acceptWatermarks); started reports whether
-// it did. If the local range is empty or the local hashes may be wrong, it returns the whole range
-// without contacting the source.
+// compareHashes fetches the source node's Merkle hashes and returns the subranges that differ and
+// must be read. If the local range is empty or the local hashes may be wrong, it returns the whole
+// range without contacting the source. The result started is true if the source replied and its low
+// watermark is now in sr.checkpoint.
 //
 // The caller throttles comparisons in the same way as page requests. All owners compare their
 // ranges when a rebalance starts, and each range that completes causes an fsync. Without

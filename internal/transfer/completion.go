@@ -13,7 +13,8 @@ import (
 const (
 	// maxConcurrentQueries is the maximum number of nodes queried for their progress at once.
 	maxConcurrentQueries = 8
-	// maxRangesPerQuery is the maximum number of ranges in one ReadMoves request.
+	// maxRangesPerQuery is the maximum number of ranges in one query for a node's streaming
+	// progress (a ReadMoves request).
 	maxRangesPerQuery = 4096
 )
 
@@ -52,6 +53,8 @@ func (mv *Mover) queryCompletion(ctx context.Context, tracker *Tracker, drop []R
 	wg.Wait()
 }
 
+// queryNodeCompletion asks node id which of the ranges it has finished streaming, and records the
+// replies in tracker. It sends a request even if ranges is empty, to learn the node's ring epoch.
 func (mv *Mover) queryNodeCompletion(
 	ctx context.Context, tracker *Tracker, id ring.NodeID, ranges []storage.CompletedTransfer,
 ) error {

@@ -20,8 +20,9 @@ func CanStreamWithoutDead(e *ring.Epoch, p, group int, quorums []ring.Quorums, d
 	})
 }
 
-// MarkOptionalSources lists a task's dead sources in Task.OptionalSources if its range can safely
-// be streamed without them. tasks is the result of Plan. dead reports whether an operator has
+// MarkOptionalSources lets tasks finish without waiting for dead nodes. If a task's range can
+// safely be streamed from the surviving owners alone, it lists the dead owners in
+// Task.OptionalSources. tasks is the result of Plan. dead(id) reports whether an operator has
 // declared a node permanently dead, with or without accepting the loss of its data.
 func MarkOptionalSources(tasks []Task, e *ring.Epoch, quorums []ring.Quorums, dead func(ring.NodeID) bool) {
 	for i := range tasks {

@@ -14,7 +14,8 @@ import (
 	"github.com/starling-db/starling/storage"
 )
 
-// refusalMetadataKey is the error metadata key that holds a source's reason for refusing a page.
+// refusalMetadataKey is the error metadata key under which a node reports why it refused to serve a
+// page of streamed items.
 const refusalMetadataKey = "pull"
 
 // refusalReasons maps the wire values of refusalMetadataKey to errors.
@@ -22,7 +23,7 @@ var refusalReasons = map[string]error{
 	"rebuilding": ErrRebuilding, "damaged": ErrDamaged, "bucket": ErrUnknownBucket,
 }
 
-// toStreamError converts a source's error to its wire representation.
+// toStreamError converts an error from serving a page of items to the RPC error for the requester.
 func toStreamError(err error) error {
 	for reason, sentinel := range refusalReasons {
 		if errors.Is(err, sentinel) {

@@ -10,15 +10,16 @@ import (
 // incompleteSet holds the partitions that this node already owns but has not finished streaming. It
 // is an immutable snapshot, taken when the node computes the streaming tasks for an epoch.
 type incompleteSet struct {
-	epoch      uint64
+	epoch      uint64 // ring epoch for which the set was computed
 	partitions map[groupPartition]bool
 }
 
 // groupPartition identifies one partition of one replication group.
 type groupPartition struct{ group, partition int }
 
-// newIncompleteSet builds the set from the pending tasks. A rebalance can make a current owner
-// stream a range although its replica is complete. The set excludes such ranges.
+// newIncompleteSet builds the set from the pending streaming tasks. When a partition's owners
+// change, even an owner that already has all the data gets a task. The set omits the partitions of
+// these tasks (state ReplicaComplete).
 func newIncompleteSet(e *ring.Epoch, tasks []Task) *incompleteSet {
 	set := &incompleteSet{epoch: e.Number, partitions: make(map[groupPartition]bool)}
 	for _, w := range tasks {
@@ -47,8 +48,8 @@ type MissingRangeCounts struct {
 	Total int
 	// Required counts the missing ranges that the node must stream before it reports itself as
 	// fully caught up. For a joining node, these are all the ranges that it gains. For any other
-	// node, only ranges that it already owns count. Counting gained ranges too could leave no
-	// member caught up, because all members can gain ranges at once, as when a node leaves.
+	// node, only ranges that it already owns count. The reason is that all members can gain ranges
+	// at once, as when a node leaves. If gained ranges counted, no member would then be caught up.
 	Required int
 }
 
@@ -66,6 +67,8 @@ func (mv *Mover) MissingRanges() MissingRangeCounts {
 	return countMissing(snap.Epoch, mv.opts.Self, snap.DistinctQuorums(), complete)
 }
 
+// countMissing counts the ranges whose data node self lacks at epoch e. The complete argument lists
+// the ranges that the node has finished streaming.
 func countMissing(
 	e *ring.Epoch, self ring.NodeID, quorums []ring.Quorums, complete []storage.CompletedTransfer,
 ) (m MissingRangeCounts) {

@@ -48,7 +48,7 @@ type MoverOptions struct {
 		ClearRange(ctx context.Context, r Range) error
 	}
 	Budget         *budget.Budget // rate limits for background work
-	RequestTimeout time.Duration
+	RequestTimeout time.Duration  // limits each query for a peer's streaming progress
 	// Rand provides jitter. It must be safe for concurrent use.
 	Rand   *rand.Rand
 	Logger *slog.Logger
@@ -81,6 +81,7 @@ func NewMover(o MoverOptions) *Mover {
 }
 
 // StreamRanges streams all ranges that epoch e assigns to this node, retrying until ctx is done.
+// lost is the set of nodes whose replicas an operator has declared lost; they are not read.
 func (mv *Mover) StreamRanges(ctx context.Context, e *ring.Epoch, quorums []ring.Quorums, lost map[ring.NodeID]bool) {
 	for ; ctx.Err() == nil; workers.Sleep(ctx, streamRetryDelay) {
 		tasks, err := mv.pendingTasks(e, quorums, lost, mv.opts.Rand.Uint64())
@@ -102,7 +103,8 @@ func (mv *Mover) StreamRanges(ctx context.Context, e *ring.Epoch, quorums []ring
 	}
 }
 
-// pendingTasks returns the ranges that this node must still stream at epoch e.
+// pendingTasks returns the ranges that this node must still stream at epoch e. It does not use the
+// nodes in lost as sources. rotation shifts the order of tasks and sources to spread the load.
 func (mv *Mover) pendingTasks(
 	e *ring.Epoch, quorums []ring.Quorums, lost map[ring.NodeID]bool, rotation uint64,
 ) ([]Task, error) {
@@ -126,13 +128,14 @@ func (mv *Mover) StreamProgress() Progress {
 	return p
 }
 
-// Progress returns this node's progress on the current epoch.
+// Progress returns this node's rebalance progress in the current ring epoch.
 func (mv *Mover) Progress() *pb.MoveProgress {
 	return mv.ProgressForEpochs(mv.plannedEpoch.Load(), mv.streamingEpoch.Load())
 }
 
-// ProgressForEpochs implements Progress. planned is the last epoch for which this node has computed
-// the ranges to stream, and streaming is the last epoch in which it started to stream any.
+// ProgressForEpochs returns this node's rebalance progress. Both arguments are ring epochs: planned
+// is the last one for which this node computed the ranges to stream, and streaming is the last one
+// in which it started to stream a range.
 func (mv *Mover) ProgressForEpochs(planned, streaming uint64) *pb.MoveProgress {
 	snap := mv.opts.Metadata.Snapshot()
 	if !snap.Bootstrapped() {

@@ -27,12 +27,18 @@ import (
 
 // Store is the subset of *storage.Store that range streaming uses.
 type Store interface {
+	// StartMerge merges states into the stored items. The returned Commit waits for durability.
 	StartMerge(ctx context.Context, merges []storage.MergeRequest) ([]error, storage.Commit)
+	// StartBulkMerge is a cheaper StartMerge for many sorted items. It may block other writes.
 	StartBulkMerge(ctx context.Context, merges []storage.MergeRequest) ([]error, storage.Commit)
+	// Range scans a key range of one bucket. exhausted is true if the scan reached the range's end.
 	Range(ctx context.Context, r storage.RangeRequest) (items []storage.RangeItem, exhausted bool, err error)
 	Buckets() ([]uint64, error)
+	// WatermarksFor returns the low watermark and tombstone GC threshold of the local replica that
+	// holds the given ring token in a replication group.
 	WatermarksFor(group int, token uint64) storage.Watermarks
 	MerkleTrees() *storage.MerkleTrees
+	// TransferLog returns the stored streaming checkpoints and records of fully streamed ranges.
 	TransferLog() *storage.TransferLog
 }
 
@@ -54,7 +60,7 @@ type Fetcher interface {
 type Members interface {
 	// Name returns a node's display name for messages.
 	Name(ring.NodeID) string
-	// FullyHealthy reports whether a node is reachable.
+	// FullyHealthy reports whether a node is alive, ready and not suspected of having failed.
 	FullyHealthy(ring.NodeID) bool
 }
 

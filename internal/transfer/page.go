@@ -56,7 +56,8 @@ var ErrInvalidPage = errors.New("transfer: invalid page")
 
 // decodePage validates a page and returns its items as merges in key order, omitting the items
 // already stored locally. The page is untrusted: each item must follow the cursor, lie within the
-// subrange, and have the token that its key hashes to.
+// subrange, and have the token that its key hashes to. localKeys holds the keys of the items whose
+// hashes this node sent in the request. Only those items may arrive without a state.
 func (sr *sourceReader) decodePage(
 	page *pb.PullRangeReply, watermarks causal.State, localKeys map[string]bool,
 ) ([]storage.MergeRequest, error) {
@@ -112,8 +113,9 @@ func (sr *sourceReader) decodePage(
 	return merges, nil
 }
 
-// scanBounds returns the Store.Range bounds that select the bucket's items in token range m,
-// starting after the key cursor. ok is false if the bounds are empty.
+// scanBounds returns the Store.Range bounds that select the bucket's unread items in token range m.
+// cursor is the last key already read, including its bucket ID prefix, or nil. ok is false if the
+// bounds are empty.
 func scanBounds(m storage.Transfer, bucket uint64, cursor []byte) (start, end []byte, ok bool) {
 	start, end = storage.TokenRangeBounds(m.First, m.Last)
 	if len(cursor) < 8 {

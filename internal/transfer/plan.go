@@ -33,9 +33,10 @@ type Task struct {
 	NumRequiredSources int
 	// Sources lists the other nodes that can be read, in order of preference.
 	Sources []ring.NodeID
-	// NumLeavingSources counts the sources that are giving up the range. They come first in
-	// Sources. If such a source is up but busy, the streamer waits for it rather than read another.
-	// A write that used a lower W than the bucket's default may exist only on that source.
+	// NumLeavingSources counts the nodes in Sources that will no longer own the range after the
+	// rebalance. They come first in Sources. A write that used a lower W than the bucket's default
+	// may exist only on a leaving node. If a leaving node is up but busy, the streamer therefore
+	// waits for it rather than read another source.
 	NumLeavingSources int
 	// OptionalSources lists the Sources that were declared dead and are not needed. They are read
 	// only while they are up. See MarkOptionalSources.
@@ -43,7 +44,9 @@ type Task struct {
 	// SelfIsSource is true if this node already owns the range, so that its own replica counts
 	// toward NumRequiredSources.
 	SelfIsSource bool
-	State        ReplicaState
+	// State says whether the local replica already has the range's data, which determines how
+	// streaming affects its watermarks.
+	State ReplicaState
 	// OwnersChangedEpoch is the epoch at which the range's owners last changed. Checkpoints from
 	// earlier epochs are invalid.
 	OwnersChangedEpoch uint64
@@ -118,7 +121,9 @@ func strictestRequirement(
 	return strictest, ok
 }
 
-// ReplicaStateOf returns the state of self's replica of partition p in a replication group.
+// ReplicaStateOf classifies node self's replica of partition p in a replication group: it lacks
+// data, has all data, or is being split. The complete argument lists the ranges that the node has
+// finished streaming.
 func ReplicaStateOf(
 	e *ring.Epoch, self ring.NodeID, p, group int, quorums []ring.Quorums, complete []storage.CompletedTransfer,
 ) ReplicaState {
@@ -126,6 +131,9 @@ func ReplicaStateOf(
 		requiredSources(e, p, group, quorums), indexMarkers(complete))
 }
 
+// replicaState classifies the local replica of partition p: it lacks data, has all data, or is
+// being split. owner is true if this node currently owns p. need is the number of nodes from which
+// p must be streamed, and markers records the streaming that has finished.
 func replicaState(e *ring.Epoch, p, group int, owner bool, need int, markers markerIndex) ReplicaState {
 	switch {
 	case e.Partitions() != e.Base.Partitions():
@@ -158,7 +166,8 @@ func requiredSources(e *ring.Epoch, p, group int, quorums []ring.Quorums) int {
 	return need
 }
 
-// distinctGroups returns the replication groups of quorums in ascending order.
+// distinctGroups returns the replication groups (Quorums.N) that occur in quorums, in ascending
+// order.
 func distinctGroups(quorums []ring.Quorums) []int {
 	var out []int
 	for _, q := range quorums {
@@ -168,6 +177,9 @@ func distinctGroups(quorums []ring.Quorums) []int {
 	return slices.Compact(out)
 }
 
+// partitionRange returns partition p's token range as a storage.Transfer, the key under which
+// streaming progress is recorded. origin is the epoch of the ownership change that requires the
+// streaming.
 func partitionRange(e *ring.Epoch, p, group int, origin uint64) storage.Transfer {
 	first, last := e.PartitionRange(p)
 	return storage.Transfer{First: uint64(first), Last: uint64(last), Group: group, OriginEpoch: origin}
@@ -187,8 +199,9 @@ func rotate[T any](s []T, rotation uint64) {
 // ring.Epoch.Origin).
 type markerIndex map[markerKey][]storage.CompletedTransfer
 
+// markerKey selects the records of fully streamed ranges that belong to one ownership change.
 type markerKey struct {
-	group       int
+	group       int    // replication group
 	originEpoch uint64 // epoch that introduced the range's owner set
 }
 
@@ -205,10 +218,10 @@ func indexMarkers(complete []storage.CompletedTransfer) markerIndex {
 	return out
 }
 
-// covers reports whether the records of finished streaming (markers) show that all of rng was
-// streamed from enough sources. need is the required number of sources. Partitions may have been
-// split or merged since the markers were written, so one marker can span several ranges, and one
-// range can span several markers.
+// covers reports whether all of rng has been streamed from enough source nodes. need is the
+// required number of sources. Each record in m describes one partition as it was when it was
+// streamed. Partitions may since have been split or merged, so rng can be part of one record or
+// span several.
 func (m markerIndex) covers(rng storage.Transfer, need int) bool {
 	next := rng.First
 	for _, c := range m[markerKey{rng.Group, rng.OriginEpoch}] {
@@ -228,8 +241,8 @@ func (m markerIndex) covers(rng storage.Transfer, need int) bool {
 
 // Range is a partition of one replication group, with its inclusive token bounds.
 type Range struct {
-	Partition, Group int
-	First, Last      uint64
+	Partition, Group int    // partition number and replication group number
+	First, Last      uint64 // first and last ring token of the partition
 }
 
 // Leaves returns the range's first and last Merkle leaves.
@@ -251,6 +264,7 @@ func DroppableRanges(e *ring.Epoch, self ring.NodeID, leftovers []Range, facts r
 // current nor a future owner. It skips partitions whose owners never changed, because a non-owner's
 // data there consists only of pending hints.
 func LeftoverRanges(e *ring.Epoch, self ring.NodeID, quorums []ring.Quorums, hasData func(Range) bool) []Range {
+	// Pretend that all streaming has finished, so that MayDrop checks only ownership.
 	all := ring.Facts{Complete: func(ring.NodeID, int, int, uint64) bool { return true }}
 	var out []Range
 	for _, group := range distinctGroups(quorums) {

@@ -14,7 +14,8 @@ import (
 type Progress struct {
 	// Ranges is the number of planned ranges, and Done is the number of completed ones.
 	Ranges, Done int
-	// These counters are cumulative since startup.
+	// Pages, Items and Bytes count the data fetched since startup, and Errors counts the failed
+	// attempts to read a range or mark it complete.
 	Pages, Items, Bytes, Errors uint64
 	// LastError is the most recent error of the call to Stream.
 	LastError string
@@ -43,6 +44,7 @@ type progressStats struct {
 // item count, and the number of items read from the current source.
 type rangeProgress struct{ sourcesLeft, totalItems, itemsRead int64 }
 
+// begin resets the progress for a new call to Stream. It keeps the totals since startup.
 func (t *progressStats) begin(tasks []Task, now time.Time) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -70,6 +72,7 @@ func (t *progressStats) setSourceActive(id ring.NodeID, active bool) {
 	}
 }
 
+// recordPage counts a fetched page. size is the total size of its keys and states in bytes.
 func (t *progressStats) recordPage(task Task, page *pb.PullRangeReply, size int64) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -100,6 +103,7 @@ func (t *progressStats) recordError(err error) {
 	t.progress.LastError = err.Error()
 }
 
+// recordComplete counts range m as fully streamed.
 func (t *progressStats) recordComplete(m storage.Transfer) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -109,6 +113,7 @@ func (t *progressStats) recordComplete(m storage.Transfer) {
 	}
 }
 
+// end records that Stream is returning, so no node is being read any longer.
 func (t *progressStats) end() {
 	t.mu.Lock()
 	defer t.mu.Unlock()

@@ -10,7 +10,7 @@ import (
 // job tracks the streaming of one range. Only the goroutine that runs Stream accesses it.
 type job struct {
 	Task
-	// sourcesRead is the set of sources that were read in full.
+	// sourcesRead is the set of nodes (sources) from which the whole range has been read.
 	sourcesRead map[ring.NodeID]bool
 	running     bool // a source is being read, or the range is about to be marked complete
 	done        bool // the range is durably marked complete
@@ -81,11 +81,13 @@ type sourceBackoff struct {
 // page overlaps with merging and syncing another.
 const maxReadsPerSource = 3
 
-// pickNextRead returns the first job that can run, and the source to read for it. A source
-// qualifies if it is up, has not been read for this job, is not backing off and has fewer than
-// maxReadsPerSource reads in flight. pickNextRead waits for a busy source that is giving up the
-// range (see Task.NumLeavingSources) rather than read a different source. If nothing is runnable,
-// wait is the time until the next backoff expires, or zero.
+// pickNextRead returns the first job that can run, and the node (source) to read its range from. A
+// source qualifies if it is up, has not been read for this job, is not backing off and has fewer
+// than maxReadsPerSource reads in flight. Sources that are giving up the range have priority (see
+// Task.NumLeavingSources): if one is busy, no other source is picked in its place.
+//
+// If no job can run, j is nil and wait is the time until the next backoff expires. wait is zero if
+// nothing is backing off.
 func pickNextRead(
 	jobs []*job, activeReads map[ring.NodeID]int, outages map[ring.NodeID]sourceBackoff, isUp func(ring.NodeID) bool,
 	now time.Time,

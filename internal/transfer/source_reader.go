@@ -22,12 +22,13 @@ type sourceReader struct {
 	streamer   *Streamer
 	epoch      uint64 // epoch at which the task was planned
 	task       Task
-	checkpoint storage.TransferProgress
+	checkpoint storage.TransferProgress // progress with this source, saved so that a restart can resume
 	source     ring.NodeID
 	// localEmpty is true if this node had no data in the range when the read started. The reader
 	// then does not send the hashes of local items.
 	localEmpty bool
-	// subrange is the part of the range being read, and cursor is the last key fetched, or nil.
+	// subrange is the part of the task's token range that is being read. cursor is the last key
+	// fetched from the subrange, or nil before its first page.
 	subrange storage.Transfer
 	cursor   []byte
 	// buffered holds fetched items that are not merged yet, and bufferedBytes is their wire size.
@@ -50,7 +51,7 @@ func (s *Streamer) readSource(ctx context.Context, r *streamRun, task Task, sour
 		streamer: s, epoch: r.epoch, task: task, source: source,
 		checkpoint: storage.TransferProgress{Transfer: task.Transfer, Source: storage.NodeID(source), Epoch: r.epoch},
 	}
-	started := false
+	started := false // whether sr.checkpoint holds the low watermark from the source's first reply
 	for _, checkpoint := range checkpoints {
 		if checkpoint.Epoch >= task.OwnersChangedEpoch &&
 			checkpoint.GCThreshold > s.opts.Store.WatermarksFor(task.Group, task.First).GCThreshold {
@@ -125,7 +126,8 @@ func (sr *sourceReader) throttle(ctx context.Context, steps, cost int) error {
 
 // readPage fetches one page and advances the cursor. If there is no client traffic, it buffers
 // several pages and merges them into the local store together. Otherwise it merges each page
-// immediately.
+// immediately. The started argument is false for the first request to the source. size is the
+// page's size in bytes.
 func (sr *sourceReader) readPage(ctx context.Context, started bool) (size int64, more bool, err error) {
 	opts := sr.streamer.opts
 	localKeys, hashes, err := sr.localItems(ctx)
@@ -177,10 +179,12 @@ func (sr *sourceReader) readPage(ctx context.Context, started bool) (size int64,
 	return size, page.GetMore(), nil
 }
 
-// flush waits until the previous merge is durable, and then starts merging the buffered items. It
-// need not wait for the new merge, for two reasons. A read of a merged item waits until the item is
-// durable. Checkpoints and completion markers follow the merge in the write-ahead log, so they
-// cannot survive a crash without it.
+// flush starts writing the buffered items to the local store, once the previous batch is durable.
+// idle means that there is no client traffic, which allows a cheaper bulk write.
+//
+// flush does not wait for the new batch to become durable. This is safe for two reasons. First, a
+// read of an item waits until the item is durable. Second, records of streaming progress follow the
+// batch in the write-ahead log, so a crash that loses the batch loses those records too.
 func (sr *sourceReader) flush(ctx context.Context, idle bool) error {
 	if err := sr.lastCommit.Wait(ctx); err != nil {
 		return err
@@ -282,10 +286,11 @@ func (sr *sourceReader) acceptWatermarks(ctx context.Context, remote causal.Stat
 	return nil
 }
 
-// mergesForPurgedItems handles local items that are missing from the page, if the source may have
-// purged their tombstones. For each such item it returns a merge of an empty state that carries the
-// source's watermarks. Applying that merge removes the local versions that were deleted on the
-// source.
+// mergesForPurgedItems propagates deletes whose tombstones the source node has already purged. An
+// item deleted in this way is absent from the page, but may still exist locally. For each local
+// item that the page skips, the result has a merge of an empty state with the source's watermarks.
+// Merging the empty state removes the local versions that the source has deleted. The result is nil
+// if the local replica has already seen every tombstone that the source may have purged.
 func (sr *sourceReader) mergesForPurgedItems(
 	ctx context.Context, page *pb.PullRangeReply, watermarks causal.State,
 ) ([]storage.MergeRequest, error) {

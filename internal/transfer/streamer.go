@@ -30,7 +30,7 @@ func New(opts Options) *Streamer { return &Streamer{opts: opts, checkpointBytes:
 type jobResult struct {
 	job       *job
 	source    ring.NodeID
-	finalized []*job
+	finalized []*job // jobs whose ranges the goroutine tried to mark complete
 	err       error
 }
 
@@ -66,13 +66,13 @@ func (s *Streamer) Stream(ctx context.Context, epoch uint64, tasks []Task) error
 // mutable fields.
 type streamRun struct {
 	streamer       *Streamer
-	epoch          uint64
-	jobs           []*job
+	epoch          uint64              // ring epoch at which the tasks were planned
+	jobs           []*job              // one job per range to stream
 	activeReads    map[ring.NodeID]int // number of ranges being read from each source
 	sourceBackoffs map[ring.NodeID]sourceBackoff
 	results        chan jobResult
 	numGoroutines  int // running goroutines of startRead and finalizeReadyJobs
-	numActiveReads int
+	numActiveReads int // number of ranges being read, over all sources
 	// jobsToFinalize holds the jobs that have read enough sources. Finalizing a job (durably
 	// marking its range complete) takes several fsyncs, so a single goroutine finalizes them in
 	// batches while further jobs accumulate.
@@ -98,6 +98,8 @@ func (r *streamRun) failureLogLevel(source ring.NodeID) slog.Level {
 // pollInterval is how often the loop checks whether an unreachable source has come back.
 const pollInterval = time.Second
 
+// loop starts reads and handles their results until every range is complete, ctx is done or a fatal
+// error occurs.
 func (r *streamRun) loop(ctx context.Context) error {
 	for _, j := range r.jobs { // recover the progress made before a restart
 		if err := r.loadCheckpoints(j); err != nil {
@@ -170,15 +172,16 @@ func (r *streamRun) loadCheckpoints(j *job) error {
 	return nil
 }
 
-// isCheckpointValid reports whether a checkpoint can be reused. It must not predate the last change
-// of the range's owners. The local tombstone GC threshold must also not have dropped below the
-// threshold recorded in the checkpoint, because data merged under a lower threshold may include
+// isCheckpointValid reports whether streaming can resume from a checkpoint. A checkpoint is invalid
+// if the range's owners have changed since it was written. It is also invalid if the local
+// tombstone GC threshold has since dropped, because data merged under a lower threshold may include
 // deleted versions.
 func (r *streamRun) isCheckpointValid(task Task, checkpoint storage.TransferProgress) bool {
 	return checkpoint.Epoch >= task.OwnersChangedEpoch && checkpoint.Epoch <= r.epoch &&
 		checkpoint.GCThreshold <= r.streamer.opts.Store.WatermarksFor(task.Group, task.First).GCThreshold
 }
 
+// startRead reads j's range from the source node in a new goroutine, which reports to r.results.
 func (r *streamRun) startRead(ctx context.Context, j *job, source ring.NodeID) {
 	j.running = true
 	r.activeReads[source]++
@@ -322,9 +325,9 @@ func (r *streamRun) finalizeReadyJobs(ctx context.Context) error {
 	return nil
 }
 
-// checkFinalizeOrReschedule reports whether a job can be marked complete now, and returns its low
-// watermark. If the job is not ready, checkFinalizeOrReschedule schedules a retry or requires
-// another source.
+// checkFinalizeOrReschedule reports whether j's range can be marked complete now. If so, it returns
+// the low watermark that the streamed data gives the local replica. If not, it schedules a retry or
+// makes the job read from one more node.
 func (r *streamRun) checkFinalizeOrReschedule(
 	ctx context.Context, j *job,
 ) (lowWatermark causal.HLC, ok bool, err error) {
@@ -374,7 +377,8 @@ func (r *streamRun) retryLater(ctx context.Context, j *job, err error) error {
 	return nil
 }
 
-// isLocalReplicaUsable reports whether the local replica is a source and has no corrupt items. A
+// isLocalReplicaUsable reports whether the local replica counts as one of the replicas that the
+// task must read. It counts if this node already owns the range and has no corrupt items in it. A
 // rebuilding replica needs no check here, because checkFinalizeOrReschedule rejects it.
 func (r *streamRun) isLocalReplicaUsable(task Task) (bool, error) {
 	if !task.SelfIsSource {
@@ -397,11 +401,13 @@ func (r *streamRun) maxSourceWatermark(j *job) (lowWatermark causal.HLC, err err
 	return lowWatermark, err
 }
 
-// requireAnotherSource makes a job read more, because every source read so far had a low watermark
-// below the local tombstone GC threshold. Merging discards old versions from such a source, since
-// they may have been deleted. To get the old versions that are still live, the job must fully read
-// a source whose watermark has reached the threshold. If no unread source remains, the job reads
-// all sources again, because their watermarks may have advanced.
+// requireAnotherSource makes a job read its range from one more node. It is called when every
+// source read so far had a low watermark below the local tombstone GC threshold.
+//
+// Those sources may have missed deletes, so the local store discarded the old versions that they
+// sent. Some of the discarded versions may still be live. To get them, the job must fully read a
+// source whose watermark has reached the threshold. If no unread source remains, the job starts
+// over with all sources, because their watermarks may have advanced.
 func (r *streamRun) requireAnotherSource(ctx context.Context, j *job) error {
 	if j.hasUnreadSource() {
 		j.extraSources++

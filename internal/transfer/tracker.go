@@ -14,10 +14,10 @@ import (
 // reverses, so a cached fact is never queried again. A Tracker is safe for concurrent use.
 type Tracker struct {
 	epoch   *ring.Epoch
-	quorums []ring.Quorums
+	quorums []ring.Quorums // replication groups and default R and W of the buckets
 
 	mu              sync.Mutex
-	nodeEpochs      map[ring.NodeID]uint64
+	nodeEpochs      map[ring.NodeID]uint64                    // latest ring epoch that each node reported
 	completedRanges map[ring.NodeID]map[storage.Transfer]bool // ranges that each node has finished streaming
 }
 
@@ -29,9 +29,10 @@ func NewTracker(e *ring.Epoch, quorums []ring.Quorums) *Tracker {
 	}
 }
 
-// PendingQueries returns the nodes that must still be queried, and the ranges to ask each node
-// about. The answers determine whether the current rebalance can commit and whether the ranges in
-// drop can be deleted. A node with an empty list is asked only for its epoch.
+// PendingQueries returns the nodes whose streaming progress must still be queried, and the ranges
+// to ask each node about. drop lists the ranges that this node wants to delete. The answers
+// determine whether those ranges can be deleted and whether the current rebalance can commit. A
+// node with an empty list is asked only for its epoch.
 func (t *Tracker) PendingQueries(drop []Range) map[ring.NodeID][]storage.CompletedTransfer {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -65,7 +66,9 @@ func (t *Tracker) PendingQueries(drop []Range) map[ring.NodeID][]storage.Complet
 	return out
 }
 
-// RecordReply records a node's epoch and completed ranges. complete holds indexes into queried.
+// RecordReply records node id's reply to a progress query. epoch is the node's ring epoch. queried
+// lists the ranges that the node was asked about, and complete holds the indexes of those that it
+// has finished streaming.
 func (t *Tracker) RecordReply(id ring.NodeID, epoch uint64, queried []storage.CompletedTransfer, complete []uint32) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -115,8 +118,8 @@ func (t *Tracker) CommitBlockers() (blockers []ring.Block) {
 	return blockers
 }
 
-// CompletedRangeIndexes returns the indexes of the ranges in queried that are complete. A range is
-// complete if markers show that it was streamed from at least its NumSources sources.
+// CompletedRangeIndexes returns each index i for which the range queried[i] has been streamed from
+// at least queried[i].NumSources nodes. markers holds this node's records of finished streaming.
 func CompletedRangeIndexes(markers, queried []storage.CompletedTransfer) []uint32 {
 	index := indexMarkers(markers)
 	var out []uint32
