@@ -73,7 +73,7 @@ type pathStep struct{ row, replacement int }
 // applyPath applies the chain of replacements that placeByAugmenting found, all at position m of
 // the owner lists. For example, in the chain A, B, C, node A replaces B in one list, B replaces C
 // in another, and C fills the empty position in partition p's list. The node argument is then A,
-// and last is C. steps[n] says where node n is replaced, and by which node.
+// and last is C. steps[n] records where node n is replaced, and by which node.
 func (pl *planner) applyPath(m, node, last, p int, steps []pathStep) {
 	pl.forceSetCell(p, m, last)
 	for last != node {

@@ -44,7 +44,7 @@ type Task struct {
 	// SelfIsSource is true if this node already owns the range, so that its own replica counts
 	// toward NumRequiredSources.
 	SelfIsSource bool
-	// State says whether the local replica already has the range's data, which determines how
+	// State records whether the local replica already has the range's data, which determines how
 	// streaming affects its watermarks.
 	State ReplicaState
 	// OwnersChangedEpoch is the epoch at which the range's owners last changed. Checkpoints from
@@ -104,9 +104,10 @@ func moveLeavingSourcesFirst(sources, next []ring.NodeID) (numLeaving int) {
 	return numLeaving
 }
 
-// strictestRequirement returns what self must stream for partition p. Buckets in the group can have
-// different quorum settings, so it picks the requirement that needs the most sources. ok is false
-// if self need not stream the partition.
+// strictestRequirement returns the sources from which node self can stream partition p, and how
+// many it must read. Buckets in the replication group can have different quorum settings, so it
+// picks the requirement that needs the most sources. ok is false if the node need not stream the
+// partition.
 func strictestRequirement(
 	e *ring.Epoch, self ring.NodeID, p, group int, quorums []ring.Quorums,
 ) (strictest ring.Pull, ok bool) {
