@@ -41,10 +41,10 @@ type BatchReplicas interface {
 
 // BatchScope holds the settings that all items of a batch share.
 type BatchScope struct {
-	Bucket uint64
-	Group  int // the bucket's replication group at Epoch
-	Epoch  uint64
-	Policy causal.Policy
+	Bucket uint64        // bucket ID
+	Group  int           // the bucket's replication group at Epoch
+	Epoch  uint64        // ring epoch with which the request was routed
+	Policy causal.Policy // how concurrent versions are resolved
 	// Sync requires replicas to fsync the writes before acknowledging them.
 	Sync bool
 }
@@ -104,9 +104,9 @@ type BatchRead struct {
 type batchPlacer struct {
 	c           *Coordinator
 	epoch       *ring.Epoch
-	scope       BatchScope
-	placements  []*placement
-	byPartition map[int]int // maps a ring partition to an index in placements
+	scope       BatchScope   // bucket and settings that all items share
+	placements  []*placement // the distinct placements found so far
+	byPartition map[int]int  // maps a ring partition to an index in placements
 }
 
 // newBatchPlacer returns nil if batches cannot be used at present. It fills in the epoch of scope

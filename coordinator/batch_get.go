@@ -11,10 +11,10 @@ import (
 
 // GetBatchRequest is a read of many items in one bucket. Its settings are those of GetRequest.
 type GetBatchRequest struct {
-	Bucket uint64
-	Group  int
-	R      int
-	Policy causal.Policy
+	Bucket uint64        // bucket ID
+	Group  int           // the bucket's replication group
+	R      int           // read consistency level
+	Policy causal.Policy // the bucket's conflict policy
 	Items  []causal.ItemKey
 }
 
@@ -61,15 +61,15 @@ func (c *Coordinator) GetBatch(ctx context.Context, req GetBatchRequest) []GetBa
 // getBatch holds the state of one GetBatch call.
 type getBatch struct {
 	c      *Coordinator
-	placer *batchPlacer
+	placer *batchPlacer // finds each item's owners
 	// readLevel is the read consistency level, GetBatchRequest.R.
 	readLevel int
 	// plans[i] names the owners to read for the items with placement placer.placements[i]. It is
 	// nil if those items must be read with Get instead.
 	plans    []*batchReadPlan
-	items    []getBatchItem
+	items    []getBatchItem   // the requested items that qualify for batching
 	keys     []causal.ItemKey // keys[i] is the key of items[i]
-	messages []*digestMessage
+	messages []*digestMessage // one digest request per remote owner
 }
 
 // batchReadPlan names the owners that form a read quorum together with this node.
@@ -78,10 +78,11 @@ type batchReadPlan struct {
 	count        quorum.Count // reply counts to report if all of these owners agree
 }
 
+// getBatchItem tracks the read of one item in a GetBatch call.
 type getBatchItem struct {
-	index      int // position in GetBatchRequest.Items
-	plan       *batchReadPlan
-	numMatches int // remote owners whose digest equals the local one
+	index      int            // position in GetBatchRequest.Items
+	plan       *batchReadPlan // the owners that must confirm the local state
+	numMatches int            // remote owners whose digest equals the local one
 }
 
 // digestMessage is a request to one owner for the digests of several items.
@@ -91,7 +92,8 @@ type digestMessage struct {
 	digests []BatchRead // the answer, parallel to items; nil if the request failed
 }
 
-// add includes the request's item at index, if a batch can read it.
+// add adds an item to the batch, unless the item must be read with Get. index is the item's
+// position in GetBatchRequest.Items.
 func (b *getBatch) add(index int, key causal.ItemKey) {
 	at := b.placer.place(ring.TokenOf(key.Bucket, key.Partition))
 	if at == len(b.plans) {

@@ -25,12 +25,12 @@ const (
 
 // PutBatchRequest is a write of many items in one bucket. Its settings are those of PutRequest.
 type PutBatchRequest struct {
-	Bucket uint64
-	Group  int
-	W      int
-	Policy causal.Policy
-	Strict bool
-	Sync   bool
+	Bucket uint64        // bucket ID
+	Group  int           // the bucket's replication group
+	W      int           // write consistency level
+	Policy causal.Policy // the bucket's conflict policy
+	Strict bool          // excludes fallbacks from the quorum
+	Sync   bool          // requires an fsync before the write is acknowledged
 	Writes []BatchWrite
 }
 
@@ -128,7 +128,7 @@ func (p *batchPlacer) placeWrites(writes []BatchWrite) []placedWrite {
 // per owner. Only one goroutine uses it at a time.
 type putChunk struct {
 	c      *Coordinator
-	placer *batchPlacer
+	placer *batchPlacer // finds each item's owners
 	req    *PutBatchRequest
 	// tallies[i] counts the acknowledgments of the items with placement placer.placements[i], or is
 	// nil if the chunk has no such item. Those items have the same owners and travel in the same
@@ -137,12 +137,13 @@ type putChunk struct {
 	items   []chunkItem
 	states  []BatchState // states[i] is the state of items[i] after the local write
 
-	msgCtx   context.Context
-	messages []*chunkMessage
+	msgCtx   context.Context  // context of the messages to the owners; outlives the request
+	messages []*chunkMessage  // one message per owner
 	answers  chan chunkAnswer // the owners' answers; buffered so that no sender blocks
 	inFlight int              // number of unanswered messages
 }
 
+// chunkItem tracks the owners' answers for one write of a putChunk.
 type chunkItem struct {
 	placedWrite
 	failed          bool // an owner failed to store the write
@@ -157,6 +158,7 @@ type chunkMessage struct {
 	outcomes []WriteOutcome // parallel to items; nil unless the owner answered successfully
 }
 
+// chunkAnswer is an owner's answer to a chunkMessage.
 type chunkAnswer struct {
 	message  *chunkMessage
 	outcomes []WriteOutcome // nil if the message failed
@@ -243,6 +245,8 @@ func (k *putChunk) groupByOwner() {
 	}
 }
 
+// send sends m to its owner and delivers the answer to k.answers. The local replica already has the
+// writes, so its answer only reports when they are durable.
 func (k *putChunk) send(m *chunkMessage, created CreatedBatch) {
 	done := func(outcomes []WriteOutcome, err error) {
 		if err != nil {

@@ -73,8 +73,8 @@ func (c *Coordinator) StartChange(ctx context.Context, req ChangeRequest, done f
 	c.enqueueChange(w, nil)
 }
 
-// enqueueChange adds a change to its item's queue. If the queue is full, the change fails with
-// fullErr, or with ErrQueueFull if that is nil.
+// enqueueChange adds a linearizable write to its item's queue. If the queue is full, the write
+// fails with fullErr. A nil fullErr stands for ErrQueueFull.
 func (c *Coordinator) enqueueChange(w *changeWaiter, fullErr error) {
 	key := queueKey(w.req.Item)
 	l, first, ok := c.changeQueues.enqueue(key, w)

@@ -26,7 +26,7 @@ type changeWaiter struct {
 	req  ChangeRequest
 	done func(ChangeResult, error)
 
-	// The remaining fields are owned by the Paxos round that carries the change.
+	// Only the Paxos round that carries this write may access the remaining fields.
 	evaluation
 	dot causal.Dot // dot of the new version
 	err error      // set if the change could not be evaluated

@@ -93,7 +93,7 @@ func (pl *placement) ownerSets(level int) (sets []quorum.OwnerSet) {
 	return sets
 }
 
-// datacenter returns the datacenter name for an index into the result of ownerSets. It returns ""
+// datacenter returns the name of the datacenter whose owners form pl.dcQuorums[set]. It returns ""
 // unless the consistency level is per-datacenter.
 func (pl *placement) datacenter(set int) string {
 	if pl.dcQuorums == nil {

@@ -122,7 +122,7 @@ type Metrics interface {
 	RecordAsyncReadRepair()    // a state was sent to a stale replica after the reply
 	RecordHedgedRead()         // a hedged read was sent
 	RecordFallbackWrite()      // a write was sent to a fallback instead of an owner
-	// RecordPaxosRound is called when a majority has accepted a proposal. once reports whether the
-	// round took a single round trip.
+	// RecordPaxosRound is called when a majority has accepted a proposal. Its argument is true if
+	// the Paxos round needed only one network round trip.
 	RecordPaxosRound(once bool)
 }

@@ -90,8 +90,8 @@ const (
 
 // evaluation is the result of checking a linearizable write against the item's current state.
 type evaluation struct {
-	decision register.Decision
-	reason   Refusal
+	decision register.Decision // whether the write is applied, refused or a duplicate
+	reason   Refusal           // why the write was refused, or NotRefused
 	// requestIDExpired reports that the request ID is too old to be deduplicated. The change is not
 	// applied.
 	requestIDExpired bool
@@ -160,6 +160,8 @@ func lastVersion(s causal.State, now causal.HLC) (last *causal.Version, present 
 	return last, !last.Tombstone && !last.Expired(now)
 }
 
+// checkCondition checks the write's fencing token and condition against the item's latest version,
+// which may be nil. It returns NotRefused if the write may proceed.
 func (ch *Change) checkCondition(last *causal.Version, present bool) Refusal {
 	if last != nil && last.Paxos != nil && ch.FencingToken != 0 && ch.FencingToken < last.Paxos.FencingToken {
 		return StaleFencingToken

@@ -119,13 +119,13 @@ func includesMajority(level, n int) bool {
 	return !ring.IsLocal(level) && ring.RequiredResponses(level, n) > n/2
 }
 
-// catchUpToSession merges the states of other replicas into found, until found reflects every
-// version of the item that the session has observed (see Token.Accepts).
+// catchUpToSession merges the states of other replicas into found.State, until that state reflects
+// every version of the item that the client session has observed (see Token.Accepts).
 func (c *Coordinator) catchUpToSession(
 	ctx context.Context, req GetRequest, token *sessiontoken.Token, found *sessiontoken.ObservedState,
 ) error {
-	// The session token omits some observed versions that are on a majority of the owners. If found
-	// may be too old to reflect those, read from a majority.
+	// The session token omits some observed versions that are on a majority of the owners. If the
+	// state read so far may be too old to include the omitted versions, read from a majority.
 	if !token.CoversHorizon(*found) {
 		req.R, req.Strict, req.Explain = ring.Majority, true, false
 		got, err := c.Get(ctx, req)
@@ -153,9 +153,9 @@ type searchAnswer struct {
 	err   error
 }
 
-// searchForSessionVersions polls all owners and fallbacks and merges their states into found. It
-// stops when ctx ends or found reflects every version of the item that the client session has
-// observed. It has at most one read in flight per node.
+// searchForSessionVersions polls all owners and fallbacks and merges their states into found.State.
+// It stops when ctx ends or found.State reflects every version of the item that the client session
+// has observed. It has at most one read in flight per node.
 func (c *Coordinator) searchForSessionVersions(
 	ctx context.Context, req GetRequest, token *sessiontoken.Token, found *sessiontoken.ObservedState,
 ) error {
@@ -210,6 +210,7 @@ func (c *Coordinator) writeBack(ctx context.Context, req GetRequest, state causa
 	return err
 }
 
+// writeBackOnce makes one attempt to store state on a quorum of the item's current owners.
 func (c *Coordinator) writeBackOnce(ctx context.Context, req GetRequest, state causal.State, level int) error {
 	pl := c.itemPlacement(req.Item, req.Group, nil)
 	if err := pl.initDatacenterQuorums("get", level, c.self); err != nil {

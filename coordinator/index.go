@@ -37,6 +37,7 @@ type IndexReply struct {
 	Excluded, Incomplete []uint32
 }
 
+// indexAnswer is one node's reply to a secondary index read, or its error.
 type indexAnswer struct {
 	node  ring.NodeID
 	reply IndexReply

@@ -18,7 +18,7 @@ var errPartitionsExcluded = errors.New("the node is rebuilding or repairing some
 type indexTally struct {
 	sets         []indexOwnerSet
 	setsByNode   map[ring.NodeID][]int // maps each node to contact to the indexes of the sets that contain it
-	pages        []IndexPage
+	pages        []IndexPage           // one page from each node that answered successfully
 	nodeFailures []NodeFailure
 	lastErr      error // error of the most recent answer; nil if it succeeded
 }
@@ -40,6 +40,7 @@ func (s *indexOwnerSet) isSatisfied() bool {
 	return s.Received >= s.Required && (s.hasCompleteAnswer || s.Received > s.numOwners/2 || s.pending == 0)
 }
 
+// hasFailed reports whether the quorum is out of reach even if all pending owners answer.
 func (s *indexOwnerSet) hasFailed() bool { return s.Received+s.pending < s.Required }
 
 func (s *indexOwnerSet) quorumError(kind error, causes []NodeFailure, err error) error {
@@ -80,6 +81,7 @@ func (c *Coordinator) planIndexRead(epoch *ring.Epoch, req IndexRequest, level i
 	return t, nil
 }
 
+// addSet adds a group of one partition's owners in which the read needs a quorum.
 func (t *indexTally) addSet(pl *placement, set quorum.OwnerSet, datacenter string) {
 	for replica, node := range pl.nodes[:pl.numOwners] {
 		if set.Replicas.Has(replica) {
@@ -91,6 +93,8 @@ func (t *indexTally) addSet(pl *placement, set quorum.OwnerSet, datacenter strin
 	})
 }
 
+// record counts a node's answer toward the quorum of each partition that the node owns. Errors do
+// not count, nor do partitions in which the node is excluded from quorums.
 func (t *indexTally) record(a indexAnswer) {
 	if a.err == nil && !a.reply.Exhausted && len(a.reply.Entries) == 0 {
 		a.err = errEmptyPage

@@ -96,12 +96,12 @@ type linearizableRead struct {
 	req   GetRequest
 	timer *time.Timer
 
-	pl               *placement
-	votes            chan vote
-	answeredOwners   quorum.ReplicaSet
+	pl               *placement        // the owners and fallbacks, with their health
+	votes            chan vote         // the owners' responses in the current attempt
+	answeredOwners   quorum.ReplicaSet // owners that responded without an error in this attempt
 	newerEpochOwners quorum.ReplicaSet // owners that reported a newer epoch
 	nodeFailures     []NodeFailure
-	recorder         voteRecorder
+	recorder         voteRecorder // records Paxos messages for the Trace
 }
 
 // attemptOutcome is the result of one attempt of a linearizableRead.
@@ -203,6 +203,8 @@ func (l *linearizableRead) awaitVote(deadline time.Time) (v vote, ok bool, err e
 	}
 }
 
+// majorityQuorumCount returns the replica counts to report for a successful read. They always show
+// exactly a majority as having answered.
 func (l *linearizableRead) majorityQuorumCount() quorum.Count {
 	return quorum.Count{Required: l.pl.majoritySize(), Received: l.pl.majoritySize(), Live: l.pl.numLive(true)}
 }

@@ -123,9 +123,9 @@ func (ch *Change) evaluateLock(base causal.State, dot causal.Dot) evaluation {
 // requeueAfterUnlock handles a non-transactional change that found its item locked. It blocks until
 // the lock is gone and then queues the change again.
 //
-// If an earlier Paxos proposal included the change, the change may still take effect. The caller
-// then passes an outcome-unknown error as unknown, which is reported in place of any failure here.
-// Otherwise unknown is nil.
+// If an earlier Paxos proposal included the change, the change may still take effect, so it must
+// not fail with a definite error. The last argument is then the outcome-unknown error to report if
+// waiting or queueing fails. Otherwise that argument is nil.
 func (c *Coordinator) requeueAfterUnlock(w *changeWaiter, unknown error) {
 	switch err := c.awaitUnlock(w.ctx, w.req.Item, w.state.Lock()); {
 	case err == nil:
@@ -137,6 +137,8 @@ func (c *Coordinator) requeueAfterUnlock(w *changeWaiter, unknown error) {
 	}
 }
 
+// awaitUnlock polls until the transaction that holds l has ended and the item is unlocked. It
+// returns ErrTransactionConflict if ctx ends while the transaction is pending.
 func (c *Coordinator) awaitUnlock(ctx context.Context, item causal.ItemKey, l *causal.Lock) error {
 	wasPending := false
 	for pause := lockPollBackoff.Start(); ; wasPending = true {

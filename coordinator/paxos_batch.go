@@ -106,9 +106,9 @@ func (r *paxosRound) completeWaiters(step register.Step[causal.State]) {
 // then finds the request ID already recorded. restoreProposedResult restores the result that was
 // computed for the proposal.
 //
-// This is safe only if the request had no other proposal, which could have applied the write to a
-// different value. If the write was proposed several times, is a retry, or may have been overtaken
-// by a retry, the result reports the stored version instead.
+// Restoring is safe only if the request was proposed exactly once. A second proposal, by this node
+// or by a retry on another node, could have applied the write to a different value. If there may
+// have been a second proposal, the result reports the stored version instead.
 func (w *changeWaiter) restoreProposedResult() {
 	asProposed := w.decision == register.AlreadyRefused && w.proposedEvaluation.decision == register.RecordRefusal ||
 		w.decision == register.AlreadyApplied && w.proposedEvaluation.decision == register.Apply
@@ -130,6 +130,7 @@ func (w *changeWaiter) wroteLatestVersion() bool {
 	return len(vs) > 0 && vs[0].RequestID == w.req.Write.RequestID && vs[0].Tombstone == w.req.Write.Tombstone
 }
 
+// result builds the reply to the write after its Paxos round has succeeded.
 func (w *changeWaiter) result() ChangeResult {
 	w.restoreProposedResult()
 	out := ChangeResult{

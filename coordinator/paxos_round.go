@@ -28,16 +28,16 @@ const (
 // drains the item's queue may use it.
 type paxosRound struct {
 	c                *Coordinator
-	key              string          // identifies the item; see queueKey
-	queue            *changeQueue    // the item's writes that are waiting for the next Paxos round
-	waiters          []*changeWaiter // this round's writes that have not been answered yet
-	proposer         *register.Change[causal.State]
-	backoff          backoff.Sequence
-	attemptTimeouts  backoff.Sequence
+	key              string                         // identifies the item; see queueKey
+	queue            *changeQueue                   // the item's writes that are waiting for the next Paxos round
+	waiters          []*changeWaiter                // this round's writes that have not been answered yet
+	proposer         *register.Change[causal.State] // CASPaxos state machine; decides what to send
+	backoff          backoff.Sequence               // growing delays between attempts
+	attemptTimeouts  backoff.Sequence               // growing limits on an attempt's wait for votes
 	timer            *time.Timer
 	nextOverdueCheck time.Time // when to next check for timed-out or canceled changes
 
-	pl *placement // placement of the current attempt
+	pl *placement // the item's owners in the current attempt
 	// lastMessage is the last message that was broadcast to the owners.
 	lastMessage register.Message[causal.State]
 	votes       chan vote         // responses to the last message sent
@@ -48,8 +48,8 @@ type paxosRound struct {
 	prevGranted        quorum.ReplicaSet
 	newerEpochOwners   quorum.ReplicaSet // owners that reported a newer epoch
 	nodeFailures       []NodeFailure     // latest error of each owner
-	recorder           voteRecorder
-	numBroadcasts      int
+	recorder           voteRecorder      // records Paxos messages for the Trace
+	numBroadcasts      int               // number of Paxos messages broadcast, over all attempts
 	cannotAcceptOwners quorum.ReplicaSet // owners that returned a CannotAcceptError
 	// highestBallot holds the highest ballot number that each owner has reported, or
 	// unresponsiveBallot if its last vote was an error.
@@ -174,7 +174,8 @@ func (r *paxosRound) filterWaiters(match func(*changeWaiter) bool) []*changeWait
 	return slices.DeleteFunc(slices.Clone(r.waiters), func(w *changeWaiter) bool { return !match(w) })
 }
 
-// resetGranted clears r.granted. If the set was not empty, it is first saved in r.prevGranted.
+// resetGranted forgets which owners promised or accepted in response to the last Paxos message. If
+// there were any, it saves them in r.prevGranted for error reports.
 func (r *paxosRound) resetGranted() {
 	if r.granted != 0 {
 		r.prevGranted = r.granted
@@ -182,6 +183,8 @@ func (r *paxosRound) resetGranted() {
 	r.granted = 0
 }
 
+// send broadcasts a Paxos message to the owners. For an accept message, it marks the included
+// writes as proposed, because from then on they may take effect even if this round fails.
 func (r *paxosRound) send(m register.Message[causal.State]) {
 	if m.Kind == register.Accept {
 		m.Value = m.Value.WithBallot(m.Ballot)

@@ -13,16 +13,16 @@ import (
 // placement is a snapshot of an item's replicas and their health at one epoch. Each attempt of a
 // request computes one. A replica is identified by its index in nodes.
 type placement struct {
-	token     ring.Token
-	partition int
-	group     int // the bucket's replication group in this epoch
+	token     ring.Token // the item's position on the ring
+	partition int        // the ring partition that contains token
+	group     int        // the bucket's replication group in this epoch
 	// n is the replication factor. During a rebalance, it is the larger of the old and new one.
 	n     int
 	epoch *ring.Epoch
 	// nodes are the eligible coordinators: first the owners, then the fallbacks. During a
 	// rebalance, the list covers both the current and the next ring layout.
 	nodes           []ring.NodeID
-	numOwners       int
+	numOwners       int               // nodes[:numOwners] are the owners
 	layoutOwnerSets []quorum.OwnerSet // the old and the new owners during a rebalance; otherwise nil
 	// dcQuorums holds the owner sets for a per-datacenter consistency level. If it is set, it is
 	// used instead of layoutOwnerSets.

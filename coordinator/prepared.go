@@ -41,6 +41,7 @@ func (ls *preparedCache) take(key string) *preparedBallot {
 	return l
 }
 
+// put caches an item's prepared ballot, unless the item's state is too large.
 func (ls *preparedCache) put(key string, l *preparedBallot) {
 	size := l.Value.Size()
 	if size > maxPreparedBytes/2 {
@@ -66,6 +67,7 @@ type ballotGenerator struct {
 	highest uint64 // highest ballot number generated or observed
 }
 
+// next returns a new ballot whose number is at least the given timestamp.
 func (b *ballotGenerator) next(now causal.HLC) register.Ballot {
 	b.mu.Lock()
 	defer b.mu.Unlock()
@@ -73,6 +75,7 @@ func (b *ballotGenerator) next(now causal.HLC) register.Ballot {
 	return register.Ballot{Number: b.highest, Actor: b.proposerID}
 }
 
+// observe ensures that all later ballots are higher than the given ballot number.
 func (b *ballotGenerator) observe(number uint64) {
 	b.mu.Lock()
 	defer b.mu.Unlock()

@@ -84,6 +84,7 @@ func (c *Coordinator) readCandidates(pl *placement, strict bool) (candidates []r
 	return candidates, owners
 }
 
+// ownerCandidate returns the readCandidate for a node that owns the item.
 func (pl *placement) ownerCandidate(id ring.NodeID) readCandidate {
 	return readCandidate{node: id, ownerIndex: slices.Index(pl.nodes, id)}
 }

@@ -34,6 +34,7 @@ func (pl *placement) addNodes(nodes []ring.NodeID) {
 	}
 }
 
+// ownerSet converts node IDs to a set of indexes in pl.nodes. It leaves the quorum size unset.
 func (pl *placement) ownerSet(owners []ring.NodeID) quorum.OwnerSet {
 	set := quorum.OwnerSet{N: len(owners)}
 	for _, id := range owners {
@@ -73,8 +74,8 @@ func (pl *placement) sortOwnersInBothLayoutsFirst(owners []ring.NodeID) []ring.N
 	return owners
 }
 
-// bothLayoutsSortKey returns 0 if the node is in both, the set of nodes that are owners before and
-// after the rebalance. It returns 1 for all other nodes.
+// bothLayoutsSortKey returns 0 for a node that is an owner both before and after the rebalance, and
+// 1 for any other node. The ReplicaSet argument holds the nodes of the first kind.
 func bothLayoutsSortKey(pl *placement, both quorum.ReplicaSet, id ring.NodeID) int {
 	if both.Has(slices.Index(pl.nodes, id)) {
 		return 0

@@ -48,7 +48,7 @@ type relayedWrite struct {
 	ctx   context.Context
 	to    ring.NodeID
 	req   WriteRequest
-	timer *time.Timer
+	timer *time.Timer // triggers the direct write if the relay is slow
 
 	mu         sync.Mutex
 	sentDirect bool
@@ -93,6 +93,7 @@ func (w *relayedWrite) sendDirect() {
 	w.c.replicas.Write(w.ctx, w.to, req, w.finish)
 }
 
+// finish reports the write's outcome to the caller. Only the first call has an effect.
 func (w *relayedWrite) finish(err error) {
 	w.mu.Lock()
 	done := w.done

@@ -98,7 +98,7 @@ func (c *Coordinator) refreshEpochForReplan(ctx context.Context, plannedEpoch ui
 
 // writeResult is the outcome of a write to one replica.
 type writeResult struct {
-	replica int
+	replica int // index in placement.nodes
 	err     error
 }
 

@@ -68,7 +68,7 @@ type requestHandler interface {
 // event is an input to a request's event loop.
 type event struct {
 	typ     eventType
-	replica int
+	replica int // who answered: an index in inflightGet.candidates or, for a put, placement.nodes
 	// traceIndex is the index of the message's entry in the traceRecorder.
 	traceIndex int
 	kind       quorum.Kind // the message kind, for gets
@@ -79,14 +79,14 @@ type event struct {
 type eventType uint8
 
 const (
-	eventAnswer eventType = iota // a replica answered
-	eventTimeout
-	eventClose // the coordinator is closing, or the request must be abandoned
+	eventAnswer  eventType = iota // a replica answered
+	eventTimeout                  // one of the request's deadlines may have passed
+	eventClose                    // the coordinator is closing, or the request must be abandoned
 )
 
 // slowTimer holds the deadline after which a replica is considered slow.
 type slowTimer struct {
-	replica  int
+	replica  int // index in inflightGet.candidates or, for a put, placement.nodes
 	deadline time.Time
 	timeout  time.Duration // the original duration, for restarting the timer
 }
@@ -243,6 +243,7 @@ func (r *requestLoop) startSlowTimer(replica int, d time.Duration) {
 	r.slowTimers = slices.Insert(r.slowTimers, at, timer)
 }
 
+// respond answers the caller. The event loop keeps running to handle late answers from replicas.
 func (r *requestLoop) respond(err error) {
 	r.replied, r.slowTimers = true, nil
 	r.handler.reply(err)
@@ -261,6 +262,7 @@ func (r *requestLoop) abandon() {
 	r.inFlight = 0
 }
 
+// end stops the event loop and starts any remaining read repairs or hints.
 func (r *requestLoop) end() {
 	r.mu.Lock()
 	r.finished, r.events = true, nil

@@ -63,8 +63,9 @@ func (c *Coordinator) cancelTimeout(r *requestLoop) {
 	}
 }
 
-// setTimer arms the timer for the earliest timeout. c.mu must be held. The timer is not reset when
-// a request ends, because most requests end long before their timeout.
+// setTimer arms the timer for the earliest timeout. c.mu must be held. Most requests end long
+// before their timeout. To avoid a reset for each of them, the timer stays armed when a request
+// ends, and may fire with nothing to do.
 func (c *Coordinator) setTimer() {
 	if len(c.timeouts) == 0 || !c.timerDeadline.IsZero() && !c.timeouts[0].heapDeadline.Before(c.timerDeadline) {
 		return

@@ -12,24 +12,24 @@ import (
 // Trace describes the messages of one request. Message times are offsets from its start.
 type Trace struct {
 	Duration  time.Duration
-	Token     ring.Token
-	Partition int
-	Epoch     uint64
-	N         int
-	Required  int
-	Received  int
-	Strict    bool
+	Token     ring.Token // position of the requested data on the ring
+	Partition int        // ring partition number
+	Epoch     uint64     // ring epoch with which the request was routed
+	N         int        // replication factor
+	Required  int        // answers needed for a quorum
+	Received  int        // answers that counted toward the quorum
+	Strict    bool       // fallbacks were excluded from the quorum
 	Messages  []TraceMessage
 }
 
 // TraceMessage describes one message to a replica and its outcome.
 type TraceMessage struct {
 	Node          ring.NodeID
-	Fallback      bool        // Node is a fallback rather than an owner
-	HintFor       ring.NodeID // the owner that the fallback substitutes for
-	Hedged        bool
-	Action        string // "read", "digest", "range", "write", "relay", "write-back", "prepare", "accept"
-	SentAfter     time.Duration
+	Fallback      bool          // Node is a fallback rather than an owner
+	HintFor       ring.NodeID   // the owner that the fallback substitutes for
+	Hedged        bool          // the read was sent because another replica was slow
+	Action        string        // "read", "digest", "range", "write", "relay", "write-back", "prepare", "accept"
+	SentAfter     time.Duration // time from the start of the request until the message was sent
 	AnsweredAfter time.Duration // zero if no answer arrived before the reply
 	Err           error
 	Versions      []causal.Dot // versions sent or returned; set only if the request had Explain set
@@ -55,14 +55,15 @@ type traceRecorder struct {
 // the request's list of nodes.
 type traceEntry struct {
 	sentMicros, answeredMicros uint32 // offsets from the start; answeredMicros is 0 until answered
-	replica                    uint8
-	owner                      uint8 // the owner that a fallback substitutes for
-	causeIndex                 uint8 // 1-based index into the request's list of replica errors; 0 if none
+	replica                    uint8  // the node that received the message
+	owner                      uint8  // the owner that a fallback substitutes for
+	causeIndex                 uint8  // 1-based index into the request's list of replica errors; 0 if none
 	action                     traceAction
-	hedged                     bool
-	repaired                   bool
+	hedged                     bool // the read was sent because another replica was slow
+	repaired                   bool // the replica was stale and was sent a read repair
 }
 
+// traceAction is the kind of message that a trace entry describes.
 type traceAction uint8
 
 const (
@@ -165,6 +166,7 @@ func (r *traceRecorder) finish(
 	return t
 }
 
+// versionDots returns the dot (unique ID) of each version in s.
 func versionDots(s causal.State) []causal.Dot {
 	out := make([]causal.Dot, len(s.Versions))
 	for i := range s.Versions {

@@ -12,7 +12,7 @@ import (
 // vote is an owner's response to a Paxos message. A vote with a StaleEpochError is delivered a
 // second time, after fetchEpochAndResendVote has tried to fetch the newer epoch.
 type vote struct {
-	replica       int
+	replica       int // index of the owner in placement.nodes
 	answer        register.Answer[causal.State]
 	err           error
 	epochAdvanced bool // set on the second delivery if this node now has a newer ring epoch
@@ -107,7 +107,7 @@ func (c *Coordinator) fetchEpochAndResendVote(ctx context.Context, pl *placement
 type proposalHints struct {
 	c     *Coordinator
 	item  causal.ItemKey
-	epoch uint64
+	epoch uint64 // ring epoch with which the proposal was routed
 
 	mu     sync.Mutex
 	chosen bool          // a majority has accepted the proposal

@@ -25,6 +25,7 @@ func newVoteRecorder() voteRecorder {
 	return voteRecorder{traceRecorder: traceRecorder{start: time.Now()}}
 }
 
+// actionByKind maps each kind of Paxos message to its label in a trace.
 var actionByKind = map[register.Kind]traceAction{
 	register.Query: actionRead, register.Prepare: actionPrepare, register.Accept: actionAccept,
 }
@@ -44,6 +45,7 @@ func (p *voteRecorder) recordBroadcast(pl *placement, kind register.Kind) {
 	}
 }
 
+// recordVote adds an owner's response to the trace entry of the last message sent to that owner.
 func (p *voteRecorder) recordVote(v vote) {
 	cause := 0
 	if v.err != nil {

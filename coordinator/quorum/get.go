@@ -27,7 +27,7 @@ func (k Kind) String() string { return enumName(k, "read", "digest", "write-back
 // reports the outcome of a write-back with MarkWriteBackAcked or MarkWriteBackFailed.
 type Action struct {
 	Kind    Kind
-	Replica int
+	Replica int // index of the receiver among the get's candidates (see GetPlan)
 }
 
 // GetPlan is the input of a get. The candidates are the replicas that the get may contact. They are
@@ -62,6 +62,8 @@ func (p GetPlan) WorstSet() int {
 	return set
 }
 
+// worstSet returns the index and counts of the group of owners that is farthest from its quorum
+// before any replica has answered.
 func (p GetPlan) worstSet() (int, Count) {
 	s := p.ownerSets()
 	return s.farthestFromQuorum(func(set int) Count {
@@ -69,6 +71,8 @@ func (p GetPlan) worstSet() (int, Count) {
 	})
 }
 
+// ownerSets returns the groups of replicas that must each reach a quorum. By default, all
+// candidates form one group.
 func (p GetPlan) ownerSets() ownerSets {
 	return newOwnerSets(p.OwnerSets, OwnerSet{N: p.N, QuorumSize: p.R, Replicas: firstNReplicas(p.NumCandidates)})
 }
@@ -76,10 +80,10 @@ func (p GetPlan) ownerSets() ownerSets {
 // Get is the state machine of one quorum read. GetVerdict describes its states.
 type Get struct {
 	plan             GetPlan
-	sets             ownerSets
-	replicas         []getReplica
+	sets             ownerSets    // groups of replicas that must each reach a quorum
+	replicas         []getReplica // progress of each replica that the get may contact
 	verdict          GetVerdict
-	writeBackStarted bool
+	writeBackStarted bool          // the read repair has begun; see StartWriteBack
 	resultDigest     causal.Digest // digest of the result; set once replicas agree or by StartWriteBack
 }
 
@@ -95,7 +99,7 @@ type getReplica struct {
 	hasFullState    bool          // the latest answer included the state
 	failed          bool          // a read or write-back failed, so the answer does not count
 	hasResult       bool          // the replica is known to store the state that the get returns
-	writeBackStatus writeStatus
+	writeBackStatus writeStatus   // progress of the read repair sent to this replica
 
 	stillStreaming bool // the replica is an owner that is still receiving its data
 }
@@ -140,10 +144,10 @@ func (g *Get) initialReplicas() (chosen ReplicaSet) {
 	}
 }
 
-// nextCandidate returns the next replica to contact, or -1 if there is none. The replica must
-// belong to an owner set in wanted, must not have been contacted, and must not be in excluded.
-// Owners are preferred to fallbacks. Ties go to the replica that is in more of the wanted sets, and
-// then to the lowest index.
+// nextCandidate returns the next replica to contact, or -1 if there is none. It considers the
+// uncontacted members of the wanted owner sets, except for the excluded replicas. Owners are
+// preferred to fallbacks. Ties go to the replica that is in more of the wanted sets, and then to
+// the lowest index.
 func (g *Get) nextCandidate(wanted ownerSetMask, excluded ReplicaSet) int {
 	best, bestScore := -1, 0
 	for replica := range g.replicas {
@@ -260,6 +264,7 @@ func (g *Get) requestAbsenceConfirmation() []Action {
 	return []Action{g.read(next, ReadFull)}
 }
 
+// read marks a read of the replica as in flight, and returns the action that sends it.
 func (g *Get) read(replica int, kind Kind) Action {
 	p := &g.replicas[replica]
 	p.asked, p.reading, p.slow, p.lastReadKind = true, true, false, kind
@@ -414,6 +419,7 @@ func (g *Get) StaleReplicas() []int {
 	return stale
 }
 
+// replica returns the progress of the replica at an index, or nil if the index is out of range.
 func (g *Get) replica(replica int) *getReplica {
 	if replica < 0 || replica >= len(g.replicas) {
 		return nil

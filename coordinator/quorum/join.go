@@ -4,7 +4,7 @@ import "github.com/starling-db/starling/causal"
 
 // ReplicaDigest is the digest of a full state that a replica returned.
 type ReplicaDigest struct {
-	Replica int
+	Replica int // index among the get's candidates (see GetPlan)
 	Digest  causal.Digest
 }
 
@@ -135,6 +135,7 @@ func (g *Get) nextWriteBackTarget(unsatisfied ownerSetMask) int {
 	return best
 }
 
+// writeBack marks a read repair of the replica as in flight, and returns the action that sends it.
 func (g *Get) writeBack(replica int) Action {
 	g.replicas[replica].writeBackStatus = writeInFlight
 	return Action{Kind: WriteBack, Replica: replica}

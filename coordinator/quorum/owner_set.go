@@ -65,7 +65,8 @@ type ownerSetMask uint16
 // ownerSets lists the owner sets of a request. It is never empty.
 type ownerSets []OwnerSet
 
-// newOwnerSets returns the plan's owner sets, or single if the plan has none.
+// newOwnerSets returns the plan's owner sets. If there are none, its second argument becomes the
+// only set.
 func newOwnerSets(plan []OwnerSet, single OwnerSet) ownerSets {
 	if len(plan) > 0 {
 		return plan
@@ -100,7 +101,7 @@ func (s ownerSets) quorumSizes() (need ownerSetCounts) {
 	return need
 }
 
-// unsatisfied returns the sets in which have is less than need.
+// unsatisfied returns the owner sets that have too few replicas: each set i with have[i] < need[i].
 func (s ownerSets) unsatisfied(have, need ownerSetCounts) (mask ownerSetMask) {
 	for i := range s {
 		if have[i] < need[i] {

@@ -63,18 +63,18 @@ func (p PutPlan) fallbacks(owners int) []int {
 // with Ack or MarkFailed, and calls MarkSlow if neither happens in time. If Owner differs from
 // Replica, the replica is a fallback and stores the state as a hint for Owner.
 type Send struct {
-	Replica, Owner int
+	Replica, Owner int // indexes in the preference list (see PutPlan)
 }
 
 // Put is the state machine of one quorum write.
 type Put struct {
-	sets            ownerSets
-	numOwners       int
+	sets            ownerSets      // groups of owners that must each reach a quorum
+	numOwners       int            // replica indexes below this are owners; the rest are fallbacks
 	writes          []replicaWrite // progress of each write, by replica index
 	self            int            // the coordinator's own replica index
 	datacenters     []int          // datacenter ID of each replica; nil if there is one datacenter
 	unusedFallbacks []int          // replica indexes, in order of preference
-	initialSends    []Send
+	initialSends    []Send         // the writes that Start returns
 }
 
 // replicaWrite is the state of the write to one replica.
@@ -219,6 +219,8 @@ func PickFallback(remaining, datacenters []int, owner int) (at int) {
 	)
 }
 
+// send marks a write to the replica as in flight, and returns the instruction to send it. The write
+// counts for owner, which differs from replica if the replica is a fallback.
 func (p *Put) send(replica, owner int) Send {
 	p.writes[replica] = replicaWrite{status: writeInFlight, owner: owner}
 	return Send{Replica: replica, Owner: owner}
