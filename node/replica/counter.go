@@ -28,6 +28,8 @@ func hasManyWriters(s causal.State) bool {
 	return slices.ContainsFunc(s.Versions, func(v causal.Version) bool { return v.CounterWriters() > earlyFoldWriters })
 }
 
+// scheduleEarlyWatermarkRound requests an anti-entropy pass over the key's partition, after which a
+// counter with many writers can shrink (see earlyFoldWriters).
 func (r *replica) scheduleEarlyWatermarkRound(key storage.Key, group int) {
 	r.watermarkRounds.ScheduleEarly(group, r.cluster.Epoch().PartitionOf(ring.Token(key.Token)))
 }

@@ -17,21 +17,21 @@ type Options struct {
 	Cluster          Cluster
 	Store            *storage.Store
 	Clock            *causal.Clock
-	ClockGuard       *clockguard.Guard
-	Gate             *admission.Gate // admission control
+	ClockGuard       *clockguard.Guard // persists the upper bound on Clock's timestamps
+	Gate             *admission.Gate   // admission control
 	Peers            *peers.Peers
 	Workers          *workers.Pool
 	Metrics          *telemetry.Metrics
 	StreamingTracker StreamingTracker
-	Waiters          Waiters
-	Rounds           WatermarkRounds
+	Waiters          Waiters         // calls that wait for a linearizable item to change
+	Rounds           WatermarkRounds // schedules anti-entropy passes
 }
 
 // Cluster is the node's view of the cluster.
 type Cluster interface {
 	Self() ring.NodeID
 	Epoch() *ring.Epoch
-	Snapshot() *metadata.Snapshot
+	Snapshot() *metadata.Snapshot // returns the current cluster metadata
 	Name(ring.NodeID) string
 }
 

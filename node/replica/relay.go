@@ -27,8 +27,8 @@ const (
 // sends the write to the owner directly.
 type relayBuffer struct {
 	mu            sync.Mutex
-	entries       map[causal.Digest]*bufferedWrite
-	evictionQueue []relayQueueEntry // oldest first; may include entries that were already removed
+	entries       map[causal.Digest]*bufferedWrite // keyed by the digest of the written state
+	evictionQueue []relayQueueEntry                // oldest first; may include entries that were already removed
 	bufferedBytes int
 }
 
@@ -39,6 +39,8 @@ type bufferedWrite struct {
 	remainingTargets int // number of owners to which the write has yet to be relayed
 }
 
+// relayQueueEntry records when a buffered write was added, so that it can expire after
+// relayTimeout.
 type relayQueueEntry struct {
 	digest    causal.Digest
 	entry     *bufferedWrite

@@ -28,14 +28,14 @@ type replica struct {
 	cluster          Cluster
 	store            *storage.Store
 	clock            *causal.Clock
-	clockGuard       *clockguard.Guard
+	clockGuard       *clockguard.Guard // persists the upper bound on the clock's timestamps
 	peers            *peers.Peers
 	workers          *workers.Pool
 	metrics          *telemetry.Metrics
-	streamingTracker StreamingTracker
-	changeWaiters    Waiters
-	watermarkRounds  WatermarkRounds
-	hintReplayer     HintReplayer // set after construction, by Replicas.SetHintReplayer
+	streamingTracker StreamingTracker // knows which partitions this node is still receiving
+	changeWaiters    Waiters          // calls that wait for a linearizable item to change
+	watermarkRounds  WatermarkRounds  // schedules anti-entropy passes
+	hintReplayer     HintReplayer     // set after construction, by Replicas.SetHintReplayer
 }
 
 // StorageKey returns the storage key of item, which includes its ring token.
@@ -387,6 +387,8 @@ func (r *replica) rangeWatermarks(epoch *ring.Epoch, group int, first, last ring
 	return all
 }
 
+// checkRangeEpoch returns an error unless the request's ring epoch is valid for every partition in
+// the token range [first, last].
 func (r *replica) checkRangeEpoch(epoch *ring.Epoch, req coordinator.RangeRequest, first, last ring.Token) error {
 	for p, end := epoch.PartitionOf(first), epoch.PartitionOf(last); p <= end; p++ {
 		if err := r.checkEpoch(epoch, req.Epoch, p, req.Bucket, req.Group); err != nil {

@@ -28,9 +28,9 @@ import (
 // directly and sends peer requests to remote ones.
 type Replicas struct {
 	*replica
-	gate           *admission.Gate
-	relays         *relayBuffer
-	lastWriteNanos atomic.Int64 // time of the last client write from a remote coordinator, in Unix nanoseconds
+	gate           *admission.Gate // admission control; reserves memory for large reads
+	relays         *relayBuffer    // writes to pass on to other owners in this datacenter
+	lastWriteNanos atomic.Int64    // time of the last client write from a remote coordinator, in Unix nanoseconds
 }
 
 // recentWriteWindow is how long HasRecentWrites stays true after a client write.
@@ -144,6 +144,7 @@ func (p *Replicas) Read(
 	})
 }
 
+// readReplica reads an item from node id, which may be this node. It reserves no memory.
 func (p *Replicas) readReplica(
 	ctx context.Context, id ring.NodeID, req coordinator.ReadRequest,
 	done func(coordinator.ReadReply, error),
@@ -247,6 +248,7 @@ func (p *Replicas) Range(
 	return p.scanReplica(ctx, id, req)
 }
 
+// scanReplica reads a key range from node id, which may be this node. It reserves no memory.
 func (p *Replicas) scanReplica(
 	ctx context.Context, id ring.NodeID, req coordinator.RangeRequest,
 ) (coordinator.RangeReply, error) {

@@ -60,6 +60,8 @@ func (s *Service) ServeWrites(ctx context.Context, from transport.Peer, reqs []*
 	})
 }
 
+// decodeWrite decodes a coordinator's write or a hinted handoff. On the wire, N is the replication
+// group and Fresh is the new version's timestamp.
 func (s *Service) decodeWrite(m *pb.PeerRequest) (coordinator.WriteRequest, error) {
 	out := coordinator.WriteRequest{Epoch: m.GetEpoch(), Sync: true, FromHint: m.GetHandoff() != nil}
 	address, encoded := m.GetHandoff().GetItem(), m.GetHandoff().GetState()
@@ -87,6 +89,7 @@ func (s *Service) decodeWrite(m *pb.PeerRequest) (coordinator.WriteRequest, erro
 	return out, nil
 }
 
+// decodeItemKey converts a key from its wire form. It rejects invalid keys and dropped buckets.
 func (s *Service) decodeItemKey(a *pb.ItemAddress) (causal.ItemKey, error) {
 	out := causal.ItemKey{Bucket: a.GetBucketId(), Partition: a.GetPartitionKey(), Sort: a.GetSortKey()}
 	if s.cluster.Snapshot().IsBucketDropped(out.Bucket) {
@@ -168,6 +171,7 @@ func (s *Service) reserveReadMemory(req *transport.Request, item causal.ItemKey)
 	return nil
 }
 
+// replyRead answers a peer's read with the item's digest and, if requested, its state.
 func replyRead(req *transport.Request, m *pb.ReadState, got coordinator.ReadReply) {
 	reply := &pb.ReadStateReply{Digest: got.Digest[:], Incomplete: got.Incomplete}
 	if !m.GetDigestOnly() {

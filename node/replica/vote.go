@@ -17,8 +17,8 @@ import (
 // paxosReply is an owner's reply to a Paxos request.
 type paxosReply = register.Answer[causal.State]
 
-// CheckSize returns a client error if changing an item from before to after would exceed the state
-// size limit.
+// CheckSize returns a client error if a write would make an item exceed the state size limit. The
+// arguments are the item's states before and after the write.
 func (r *replica) CheckSize(before, after causal.State) error {
 	if limit, ok := errors.AsType[*storage.ItemLimitError](r.store.CheckLimits(before, after)); ok {
 		return rpcerr.Invalid(pb.Reason_REASON_VALUE_TOO_LARGE,
