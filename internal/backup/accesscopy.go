@@ -95,8 +95,9 @@ func (a *Archiver) setAccessProblem(err error) {
 // metadata. If no newer copy is ever written, a restore can then warn that changes are missing.
 //
 // *lastMarkedFingerprint identifies the permissions that the last successful call compared. The
-// function does nothing until they change. The archive can hold changes that this node never
-// receives, so the node would otherwise mark every new copy as outdated.
+// function does nothing until this node's permissions change again. The reason is that the archive
+// can hold changes that this node never receives. Every new copy would then differ from the local
+// permissions, and the node would keep marking copies as outdated.
 func (ac *accessCopier) markArchivedCopyOutdated(ctx context.Context, lastMarkedFingerprint *uint64) error {
 	local, err := ac.o.Access.ArchiveCopy()
 	if err != nil || len(local.Bytes()) == 0 || local.Fingerprint() == *lastMarkedFingerprint ||
@@ -181,14 +182,14 @@ func (ac *accessCopier) recordCopyInMetadata(ctx context.Context, name archive.A
 // accessCopies reads a cluster's access copies, the archived snapshots of its users and
 // permissions.
 type accessCopies struct {
-	store *store.Store // the cluster's folder in the archive
-	key   archive.Key
-	names archive.AccessCopies
+	store *store.Store         // the cluster's folder in the archive
+	key   archive.Key          // the archive's encryption key
+	names archive.AccessCopies // object names of the copies, oldest first
 }
 
-// listAccessCopies lists the access copies in a cluster's folder. The recorded arguments are names
-// of copies from the cluster metadata. The result includes those names even if the objects are
-// missing from the archive.
+// listAccessCopies lists the archived copies of the users and permissions in a cluster's folder.
+// The parameter recorded holds the names of the copies that the cluster metadata refers to. The
+// result includes those names even if the objects are missing, so that a reader notices the loss.
 func listAccessCopies(
 	ctx context.Context, st *store.Store, key archive.Key, recorded ...string,
 ) (*accessCopies, error) {

@@ -28,15 +28,15 @@ type Archiver struct {
 	o        *Options
 	conn     *archiveConn
 	uploader *Uploader
-	peers    *peerReports // modified only under mu, together with the ledger
-	restores *restoreTable
+	peers    *peerReports  // modified only under mu, together with the ledger
+	restores *restoreTable // this node's restore progress, which Report sends to peers
 
 	// spooledUntil is the time up to which all nonempty log segments have been written to the
 	// on-disk spool. Only Start, tick and Shutdown modify it, under mu.
 	spooledUntil causal.HLC
 
 	mu      sync.Mutex
-	started bool
+	started bool // backups are enabled, and this node is recording its changes
 	spool   *spool.Spool
 	// ledger tracks how far each member has archived its writes.
 	ledger           *progressLedger
@@ -44,7 +44,7 @@ type Archiver struct {
 	// packs groups uploaded log objects into larger, merged objects (see spool.Pack). Only
 	// uploadDueBatches accesses it.
 	packs struct {
-		spool *spool.Spool
+		spool *spool.Spool // the spool that holds the unfinished pack's files
 		spool.Packs
 	}
 	inFlightBatch *logBatch // the batch that is being uploaded, or whose upload has failed
@@ -84,8 +84,9 @@ type Archiver struct {
 	uploadNow                   atomic.Bool // makes uploadLoop skip the rest of its interval
 
 	lastBackupRequest causal.HLC // time of the newest full backup request that tick has handled
-	fullBackupReport  atomic.Pointer[pb.FullBackupReport]
-	fullBackupCh      chan struct{} // wakes fullBackupRunner.run
+	// fullBackupReport is this node's full backup progress, which Report sends to peers.
+	fullBackupReport atomic.Pointer[pb.FullBackupReport]
+	fullBackupCh     chan struct{} // wakes fullBackupRunner.run
 
 	metadataUpload metadataUpload // accessed only by uploadLoop
 }
@@ -145,9 +146,9 @@ func (a *Archiver) startArchiving(ctx context.Context) error {
 	return a.saveState(false, a.o.Store.SetMeta)
 }
 
-// resumeFromSavedState fills the ledger l from state, the archiving progress that this node saved
-// before it restarted. It returns the time from which to resume recording changes, which is
-// normally the end of the last spooled segment.
+// resumeFromSavedState loads into l the archiving progress that this node saved before it
+// restarted. It returns the time from which to resume recording changes, which is normally the end
+// of the last spooled segment.
 func (a *Archiver) resumeFromSavedState(l *progressLedger, state *pb.ArchiveMemory, s *spool.Spool) causal.HLC {
 	l.archivedUntil, l.takenOver = causal.HLC(state.GetArchived()), state.GetCovered()
 	from := l.archivedUntil
@@ -208,8 +209,9 @@ func (a *Archiver) loadState() (*pb.ArchiveMemory, error) {
 	return state, proto.Unmarshal(b, state)
 }
 
-// saveState persists the archiving progress of all members by calling write. complete means that
-// this server process has stopped writing and has spooled all its changes.
+// saveState encodes the archiving progress of all members, and passes it to the write callback for
+// storage. The complete flag means that this server process has stopped writing and has spooled all
+// its changes.
 func (a *Archiver) saveState(complete bool, write func(string, []byte) error) error {
 	a.mu.Lock()
 	identity := a.conn.currentIdentity()
@@ -339,8 +341,9 @@ func (a *Archiver) tick(ctx context.Context) error {
 // updateLedger updates the members' health and archiving progress in a.ledger, and returns the
 // archive frontier (the time up to which all members' writes are archived).
 //
-// urgent requests an immediate upload. It is set if this node has spooled writes on behalf of a
-// server process that has ended, or if uploadedHeadersAreStale is true.
+// If urgent is true, the caller should start an upload at once. That is the case if this node has
+// spooled writes on behalf of a server process that has ended, or if uploading a new log header
+// would make more writes restorable.
 func (a *Archiver) updateLedger(snap *metadata.Snapshot) (frontier causal.HLC, urgent bool) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
@@ -390,8 +393,8 @@ func (a *Archiver) setProblem(problem string, err error) {
 	}
 }
 
-// firstProblem returns the text of the problem that sorts first, or "" if there is none. The caller
-// holds mu.
+// firstProblem returns the alphabetically first of this node's current archiving errors, or "" if
+// there is none. The caller holds mu.
 func (a *Archiver) firstProblem() string {
 	for _, problem := range slices.Sorted(maps.Keys(a.problems)) {
 		return problem + ": " + a.problems[problem].Error()

@@ -52,7 +52,7 @@ type checkResult struct {
 	*pb.ArchiveCheck
 	backupState checkedBackupState
 	finishedAt  time.Time
-	numRequests int64
+	numRequests int64 // object store requests that the check made
 }
 
 // checkedBackupState holds the backup settings and the full backup's completion status at the start
@@ -69,8 +69,9 @@ type checkCache struct {
 	doneCh     chan struct{} // nil unless a caller waits; closed when the next check ends
 }
 
-// isReusable reports whether the cached result r is recent enough under policy p, and was computed
-// for the backup state subject. r may be nil.
+// isReusable reports whether the cached result r can stand in for a new archive check. The result
+// must be recent enough under policy p, and its backup state must equal the subject argument. r may
+// be nil.
 func (r *checkResult) reusable(p checkReusePolicy, subject checkedBackupState, now time.Time) bool {
 	return r != nil && r.backupState == subject &&
 		now.Sub(r.finishedAt) < max(p.minAge, time.Duration(r.numRequests)*p.perRequest)
@@ -111,6 +112,7 @@ func (mon *Monitor) Check(ctx context.Context) *pb.ArchiveCheck {
 	return new(pb.ArchiveCheck)
 }
 
+// lastCheck returns the result of this node's latest archive check, or nil if none has finished.
 func (mon *Monitor) lastCheck() *checkResult {
 	mon.checkCache.mu.Lock()
 	defer mon.checkCache.mu.Unlock()
@@ -185,9 +187,10 @@ func (mon *Monitor) survey(ctx context.Context, requests *atomic.Int64) (*mainte
 	return opened.Survey(ctx, ClusterFolder(mon.o.State.Snapshot().ClusterID))
 }
 
-// assessSurvey converts a survey of the archive into the result of a check. The members have
-// uploaded all writes up to the time uploaded, so it is a problem if the archive cannot be restored
-// to about that time. starting means that the first full backup is not expected to be complete yet.
+// assessSurvey converts a survey of the archive's objects into the result of a check. The parameter
+// uploaded is the time up to which the members say that they have uploaded all writes. If the
+// archive cannot be restored to about that time, the result reports a problem. The starting flag
+// means that the first full backup is not expected to be complete yet.
 func assessSurvey(report *maintenance.Report, uploaded causal.HLC, starting bool) *pb.ArchiveCheck {
 	out := new(pb.ArchiveCheck)
 	for _, span := range report.Restorable {

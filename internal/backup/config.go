@@ -8,16 +8,16 @@ type Config struct {
 	Name string // node name
 	Dir  string // data directory
 
-	Archive                  string // directory or URL of the archive
-	ArchiveKey               string // path of the key file
-	ArchiveCredentials       string
-	ArchiveCredentialsSource string
-	ArchiveCA                string
-	ArchiveInterval          time.Duration
+	Archive                  string        // directory or URL of the archive
+	ArchiveKey               string        // path of the key file
+	ArchiveCredentials       string        // path of the S3 credentials file
+	ArchiveCredentialsSource string        // where the S3 credentials come from
+	ArchiveCA                string        // path of the CA file for the S3 endpoint
+	ArchiveInterval          time.Duration // time between log uploads
 	ArchiveLock              time.Duration // how long S3 Object Lock protects uploaded objects
 	ArchiveSpool             int64         // maximum bytes on disk that await upload
 	BaseInterval             time.Duration // interval between full backups
-	RepairWindow             Schedule
+	RepairWindow             Schedule      // time of day during which anti-entropy may run
 }
 
 // Schedule is a time window that recurs daily.

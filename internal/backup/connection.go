@@ -21,7 +21,7 @@ import (
 // concurrent use.
 type archiveConn struct {
 	o             *Options
-	cachedArchive atomic.Pointer[openedArchive]
+	cachedArchive atomic.Pointer[openedArchive] // nil until the archive has been opened
 	// numUploads counts the objects written to the archive, and numFailures counts the failed
 	// attempts to open it or write to it.
 	numUploads, numFailures atomic.Uint64
@@ -124,6 +124,7 @@ func (c *archiveConn) closeIdle() {
 	}
 }
 
+// currentIdentity returns the ID and address of the archive that this node last opened.
 func (c *archiveConn) currentIdentity() archiveIdentity {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -180,6 +181,7 @@ func (u uploadCounter) Create(ctx context.Context, name string, object io.Reader
 	return err
 }
 
+// countFailure increments the failure metric, unless err is nil or a cancellation.
 func (c *archiveConn) countFailure(err error) {
 	if err != nil && !errors.Is(err, context.Canceled) {
 		c.numFailures.Add(1)

@@ -66,9 +66,9 @@ type namedDrill struct {
 // maxDrillsRead bounds the number of reports that Drills.read considers.
 const maxDrillsRead = 1000
 
-// read returns a cluster's drill reports, newest first. Before it reads each report, it passes the
-// reports so far to the callback enough, and stops if the callback returns true. known holds cached
-// reports, which are not downloaded again.
+// read returns a cluster's drill reports, newest first. Before it reads each report, it calls
+// enough() with the reports so far, and stops if the result is true. The parameter known holds
+// cached reports, which are not downloaded again.
 func (ds *Drills) read(
 	ctx context.Context, cluster string, known []namedDrill, enough func([]namedDrill) bool,
 ) ([]namedDrill, error) {

@@ -30,6 +30,7 @@ func (a *Archiver) archiveProgress(snap *metadata.Snapshot) archiveProgress {
 	return p
 }
 
+// latestRestorable returns the latest time to which the uploaded log can be restored.
 func (a *Archiver) latestRestorable() causal.HLC {
 	a.mu.Lock()
 	defer a.mu.Unlock()
@@ -63,10 +64,11 @@ func (a *Archiver) checkArchivedOrPromptUpload(at causal.HLC) bool {
 	return false
 }
 
-// uploadOnMetadataChangeLoop prompts a log upload after each change to the cluster metadata, so that the
-// change soon becomes restorable. Archiving a new copy of the users and permissions also changes
-// the metadata. An idle cluster uploads only once a minute, so without this loop a restore to the
-// latest time would lack the last changes to buckets and permissions.
+// uploadOnMetadataChangeLoop prompts a log upload after each change to the cluster metadata, so
+// that the change soon becomes restorable. This also covers users and permissions, because
+// archiving a new copy of them changes the metadata. An idle cluster uploads only once a minute, so
+// without this loop a restore to the latest time would lack the last changes to buckets and
+// permissions.
 func (a *Archiver) metadataFrontierLoop(ctx context.Context) {
 	seen := a.o.State.Fingerprint()
 	var pending causal.HLC // end of the second of the last change; 0 once that time is restorable
@@ -95,9 +97,9 @@ func (a *Archiver) reportedArchivedUntil(id ring.NodeID) causal.HLC {
 
 // changeFeedFrontier returns the time up to which all writes are archived.
 //
-// If this node considers a member failed but a peer is still waiting for that member, the member
-// may have restarted where this node cannot reach it, and may have unarchived writes.
-// changeFeedFrontier then returns zero, which stops change feed checkpoints from advancing.
+// It returns zero if this node considers a member failed, but a live peer still expects that member
+// to archive its own writes. The member may have restarted where this node cannot reach it, and may
+// have unarchived writes. A zero result keeps change feed checkpoints from passing those writes.
 func (a *Archiver) changeFeedFrontier(snap *metadata.Snapshot) causal.HLC {
 	a.mu.Lock()
 	defer a.mu.Unlock()

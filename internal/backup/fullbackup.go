@@ -55,7 +55,7 @@ type fullBackupRunner struct {
 func (f *fullBackupRunner) run(ctx context.Context) {
 	var (
 		records      backupRecords
-		requested    causal.HLC
+		requested    causal.HLC // time of the latest request for a full backup
 		minWatermark causal.HLC // low watermark that a requested backup must exceed
 		failure      error      // latest error since a full backup was last requested
 	)
@@ -143,13 +143,14 @@ func (f *fullBackupRunner) duePartitions(
 	return due
 }
 
+// watermarks returns the current watermarks of this node's replica of partition p.
 func (f *fullBackupRunner) watermarks(p antientropy.GroupPartition) storage.Watermarks {
 	first, _ := f.o.State.Snapshot().Epoch.PartitionRange(p.Partition)
 	return f.o.Store.WatermarksFor(p.Group, uint64(first))
 }
 
 // write uploads one full backup object with as many of the due partitions as fit, and updates their
-// entries in records.
+// entries in the records map. number is the sequence number in the object's name.
 func (f *fullBackupRunner) write(
 	ctx context.Context, number uint64, due []antientropy.GroupPartition, records backupRecords,
 ) error {
@@ -180,8 +181,9 @@ func (f *fullBackupRunner) write(
 	return f.saveRecords(records)
 }
 
-// copyPartition copies the local replica of a partition, which has every write up to the low
-// watermark in marks.
+// copyPartition adds the local replica of partition p to a full backup. marks holds the replica's
+// watermarks from before the copy. The backup must contain every write up to marks.LowWatermark, so
+// the copy fails if the replica may have lost data meanwhile or the ring has changed.
 func (f *fullBackupRunner) copyPartition(
 	ctx context.Context, w *fullBackupWriter, snap *metadata.Snapshot, p antientropy.GroupPartition,
 	marks storage.Watermarks,
@@ -198,7 +200,8 @@ func (f *fullBackupRunner) copyPartition(
 
 // backUpRestoredBucket writes a full backup of a restored bucket, for the partitions whose first
 // live owner is this node. The bucket has no version older than the start of the restore, so that
-// time serves as the low watermark. It does nothing unless the node is uploading its log.
+// time serves as the low watermark. The function does nothing unless this node is uploading its
+// log.
 func (f *fullBackupRunner) backUpRestoredBucket(
 	ctx context.Context, snap *metadata.Snapshot, b *metadata.Bucket,
 ) error {
@@ -243,8 +246,9 @@ func (f *fullBackupRunner) backUpRestoredPartitions(
 	return nil
 }
 
-// upload calls fill to copy partitions, uploads them as one object, and returns the
-// object's end time. It uploads nothing if fill copies nothing.
+// upload builds and uploads one full backup object, whose name has the given sequence number. The
+// fill callback copies partitions into the object. If it copies nothing, nothing is uploaded. The
+// returned end time is at or after every write in the object.
 func (f *fullBackupRunner) upload(
 	ctx context.Context, number uint64, buckets []uint64, fill func(*fullBackupWriter) error,
 ) (end causal.HLC, err error) {
@@ -287,8 +291,8 @@ func (f *fullBackupRunner) upload(
 // fullBackupWriter packs copies of partitions into a full backup object.
 type fullBackupWriter struct {
 	store  *storage.Store
-	packer archive.Packer
-	header archive.FullBackupHeader
+	packer archive.Packer           // compresses items into blocks
+	header archive.FullBackupHeader // lists the buckets, and the ranges copied so far
 	// restoreThrottle is set only when backing up a newly restored bucket. Clients cannot use the
 	// bucket until that backup ends, so the backup uses the restore's rate limit instead of the
 	// limit for background scans.
@@ -303,6 +307,7 @@ func (w *fullBackupWriter) throttle(ctx context.Context) func(read int) error {
 	return func(read int) error { return w.restoreThrottle.wait(ctx, read) }
 }
 
+// isFull reports whether the object has reached its size limit and should take no more partitions.
 func (w *fullBackupWriter) isFull() bool {
 	size := 0
 	for _, n := range w.packer.BlockSizes {
@@ -311,8 +316,8 @@ func (w *fullBackupWriter) isFull() bool {
 	return size >= maxObjectBytes
 }
 
-// copyPartition copies one partition of each bucket in the header, in ranges of at most
-// leavesPerRange leaves.
+// copyPartition copies the given partition of every bucket in w.header.Buckets. It splits the
+// partition into ranges of at most leavesPerRange Merkle tree leaves.
 func (w *fullBackupWriter) copyPartition(
 	ctx context.Context, epoch *ring.Epoch, partition int, lowWatermark causal.HLC,
 ) error {
@@ -360,6 +365,7 @@ type partitionError struct {
 func (e *partitionError) Error() string { return fmt.Sprintf("partition %d: %v", e.Partition, e.err) }
 func (e *partitionError) Unwrap() error { return e.err }
 
+// loadRecords reads from local storage when this node last backed up each partition.
 func (f *fullBackupRunner) loadRecords() (backupRecords, error) {
 	records := make(backupRecords)
 	b, err := f.o.Store.Meta(fullBackupsKey)
@@ -377,6 +383,8 @@ func (f *fullBackupRunner) loadRecords() (backupRecords, error) {
 	return records, nil
 }
 
+// saveRecords stores when this node last backed up each partition. It does not sync: losing the
+// update only causes an extra full backup.
 func (f *fullBackupRunner) saveRecords(records backupRecords) error {
 	var m pb.ArchiveBases
 	for p, r := range records {

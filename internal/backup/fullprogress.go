@@ -55,9 +55,10 @@ func (a *Archiver) handleBackupRequest(archiving metadata.Archiving) {
 // members have archived their writes up to the request. After that, the function returns the
 // current time and starts a watermark round to advance the low watermarks.
 //
-// Using the request time as the threshold would not be enough. The new backup must be restorable
-// even if a log object from before the request was lost. A restore treats the log as missing until
-// the end of the object that follows the lost one, and that end can be after the request.
+// The request time itself would be too low a threshold. Suppose that the archive has lost a log
+// object from just before the request. A restore then treats the log as missing until the end of
+// the next log object, which can be after the request. The new backup is restorable only if its low
+// watermark is past that gap.
 func (f *fullBackupRunner) requiredLowWatermark(requested causal.HLC) causal.HLC {
 	if requested == 0 {
 		return 0

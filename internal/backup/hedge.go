@@ -29,8 +29,8 @@ type hedgedUpload interface {
 	// routes returns the routes in order of preference. The result must include this node, for the
 	// direct upload.
 	routes() []ring.NodeID
-	// attempt uploads through the node via. Whenever it makes progress, it does a non-blocking send
-	// on the progressed channel. It must return when ctx is canceled.
+	// attempt uploads the object through the given node. Whenever it makes progress, it does a
+	// non-blocking send on the progressed channel. It must return when ctx is canceled.
 	attempt(ctx context.Context, via ring.NodeID, progressed chan struct{}) error
 	// onStall is called, on the goroutine of requestHedger.run, when all attempts have stalled.
 	onStall()
@@ -48,8 +48,9 @@ type hedgeResult struct {
 	directErr error
 }
 
-// run returns when an attempt has succeeded or found another object under the same name, or all
-// have failed. It cancels the remaining attempts and waits for them.
+// run performs the upload. It ends when an attempt succeeds, when an attempt finds a different
+// object under the same name, or when all attempts have failed. Before it returns, it cancels the
+// remaining attempts and waits for them.
 func (h requestHedger) run(ctx context.Context, upload hedgedUpload) (result hedgeResult) {
 	var attempts sync.WaitGroup
 	defer attempts.Wait()

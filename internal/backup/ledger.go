@@ -45,8 +45,8 @@ type progressLedger struct {
 	// that holds a write of this node. idleUntil is a time up to which the current process
 	// coordinated no writes, and so has nothing to archive.
 	archivedUntil, lastWrite, idleUntil causal.HLC
-	members                             map[ring.NodeID]*memberProgress
-	endedProcesses                      map[uint64]*endedProcess // keyed by process ID
+	members                             map[ring.NodeID]*memberProgress // progress of each peer
+	endedProcesses                      map[uint64]*endedProcess        // keyed by process ID
 	// takenOver lists the most recent ended processes whose writes this node has archived.
 	takenOver []uint64
 	// lastHeader is the header of this process's last log object, or zero if there is none.
@@ -61,19 +61,19 @@ type memberProgress struct {
 	// archivedUntil is the time up to which the peer has archived its writes. lastWrite is the end
 	// time of the last log segment that holds one of them.
 	archivedUntil, lastWrite causal.HLC
-	uploadedUntil            causal.HLC // known end of the peer's uploaded log, over all its processes
-	takenOver                []uint64   // ended processes whose writes the peer has archived
-	endedProcesses           []uint64   // the peer's earlier processes that still have unarchived writes
-	lastHeader               archive.LogHeader
-	firstReportAt            time.Time // when the first report of the process arrived
-	lastSeen                 time.Time // when the peer last responded
-	dead                     bool
+	uploadedUntil            causal.HLC        // known end of the peer's uploaded log, over all its processes
+	takenOver                []uint64          // ended processes whose writes the peer has archived
+	endedProcesses           []uint64          // the peer's earlier processes that still have unarchived writes
+	lastHeader               archive.LogHeader // header of the peer's latest uploaded log object
+	firstReportAt            time.Time         // when the first report of the process arrived
+	lastSeen                 time.Time         // when the peer last responded
+	dead                     bool              // the peer does not respond and is presumed to have failed
 }
 
 // endedProcess is a process that ended, or is presumed dead, before it archived all its writes.
 type endedProcess struct {
-	node          ring.NodeID
-	archivedUntil causal.HLC
+	node          ring.NodeID // the node that ran the process
+	archivedUntil causal.HLC  // the process had archived its writes up to this time
 	// takeoverDone is set once all live members have archived the writes that they received from
 	// this process.
 	takeoverDone   bool
@@ -82,7 +82,7 @@ type endedProcess struct {
 
 // peerHealth is this node's view of whether a peer is alive.
 type peerHealth struct {
-	responsive bool
+	responsive bool // the peer answers this node's requests
 	gossipDead bool // gossip considers the peer dead
 }
 
@@ -208,7 +208,8 @@ func (l *progressLedger) updateLiveness(
 }
 
 // takenOverByAll reports whether all live members have archived the writes that they received from
-// an ended process of the given node. That node itself is exempt unless it is the only live member.
+// an ended process. The given node, which ran the process, need not have done so unless it is the
+// only live member.
 func (l *progressLedger) takenOverByAll(process uint64, node ring.NodeID, live map[ring.NodeID]*memberProgress) bool {
 	others := 0
 	for id, m := range live {
@@ -222,8 +223,9 @@ func (l *progressLedger) takenOverByAll(process uint64, node ring.NodeID, live m
 	return slices.Contains(l.takenOver, process) || node == l.self && others > 0
 }
 
-// canForgetProcess reports whether an ended process whose writes are all archived can be dropped
-// from l.endedProcesses, because its node will not report it again.
+// canForgetProcess reports whether an ended process can be dropped from l.endedProcesses after its
+// writes have been archived. The entry must stay while the process's node can still report it,
+// because such a report would recreate the entry as unfinished.
 func (l *progressLedger) canForgetProcess(process uint64, node ring.NodeID) bool {
 	if node == l.self {
 		return slices.Contains(l.takenOver, process)
@@ -261,8 +263,9 @@ func (l *progressLedger) nodeForProcess(process uint64) (node ring.NodeID) {
 }
 
 // frontierWaitsFor reports whether the archive frontier must wait for a member to archive its own
-// writes. The frontier does not wait if the member is dead and its peers archive the writes
-// instead. A dead member that has not reported since backups were enabled has written nothing.
+// writes. The frontier does not wait for a dead member in two cases. Either the member's peers
+// archive its writes instead, or the member has sent no report since backups were enabled and
+// therefore has no writes to archive.
 func (l *progressLedger) frontierWaitsFor(id ring.NodeID) bool {
 	m := l.members[id]
 	return m == nil || !m.dead || m.process != 0 && l.endedProcesses[m.process] == nil

@@ -22,6 +22,7 @@ const (
 	tagRecord = iota // a state of the transaction record
 	tagLock          // a locked item; the item's key follows the tag
 
+	// recordKeyBytes is the length of a transaction record's key, and thus the offset of the tag.
 	recordKeyBytes = len(causal.Lock{}.Record)
 )
 
@@ -37,7 +38,7 @@ const (
 // I/O. It is not safe for concurrent use.
 type LockResolver struct {
 	fs     vfs.FS
-	dir    string
+	dir    string          // directory for the sorter's temporary files
 	sorter *storage.Sorter // nil until the first lock
 	// oldestAttemptStart is a lower bound on the start times of the transaction attempts whose
 	// locks were passed to Add.
@@ -89,9 +90,10 @@ func (r *LockResolver) Add(key []byte, s causal.State) (err error) {
 	return r.sorter.Add(slices.Concat(l.Record[:], []byte{tagLock}, key), sorterValue(0, s))
 }
 
-// Resolve calls apply for each added item whose transaction had committed by the time of cut. The
-// state passed to apply holds the transaction's write, with the lock's timestamp. It supersedes the
-// locked state in a history.Merger.
+// Resolve calls apply for each added item whose transaction had committed as of cut.At(), the
+// snapshot time. The state passed to apply holds the transaction's write, with the lock's
+// timestamp. If a history.Merger receives both this state and the item's locked state, this state
+// wins.
 //
 // If transaction records are missing from the archive, Resolve fails with a
 // *history.IncompleteError. If cut came from PlanPartialCut, Resolve returns the gaps instead.
@@ -173,8 +175,9 @@ func applyArchivedLock(s causal.State) causal.State {
 	return causal.ApplyLock(s, dot).WithBallot(ballot)
 }
 
-// sorterValue encodes s as a value for LockResolver.sorter. For a transaction record, read is the
-// current LockResolver.numReadAttempts. For a locked item, it is 0.
+// sorterValue encodes s as a value for LockResolver.sorter, prefixed with the read argument. For a
+// transaction record, that argument identifies the attempt to read the archive that found the
+// record (see LockResolver.numReadAttempts). For a locked item, it is 0.
 func sorterValue(read uint32, s causal.State) []byte {
 	return causal.AppendState(binary.BigEndian.AppendUint32(nil, read), s)
 }

@@ -139,9 +139,10 @@ func (a *Archiver) nextBatch(skipIdle bool) *logBatch {
 	}
 	b.name.From = b.name.From.Next().Boundary()
 	if b.name.From == a.lastObjectEnd && slices.ContainsFunc(b.files, spool.File.IsOverflow) {
-		// This batch records a spool overflow, which only the object's header reveals. Restore
-		// planning reads just a sample of the headers, but always includes an object that does not
-		// start where the previous one ends. Start a second early to be in that sample.
+		// This batch replaces segments that were discarded while the spool was full. A restore must
+		// learn of that, but only the object's header records it, and restore planning does not
+		// read every header. Planning does read the header of any object that does not start where
+		// the previous one ends. Therefore, start this object one second early.
 		b.name.From = a.lastObjectEnd.Boundary()
 	}
 	b.header = a.ledger.header(members, b.upTo)
@@ -332,7 +333,7 @@ func (a *Archiver) hasUploadedLog() bool {
 
 // metadataUpload tracks whether the current version of the cluster metadata is in the archive.
 type metadataUpload struct {
-	fingerprint uint64
+	fingerprint uint64    // hash that identifies this version of the metadata
 	seenAt      time.Time // when this node first saw this version, or last began to recheck it
-	archived    bool
+	archived    bool      // the archive is known to hold this version
 }

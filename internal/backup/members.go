@@ -10,8 +10,8 @@ import (
 )
 
 // numListedPeers is the number of peers that a log header lists in a cluster with more than
-// maxHeaderMembers members. Every node is then listed by that many others, so a restore notices if
-// its log is missing.
+// maxHeaderMembers members. Each node lists the peers that follow it in ID order. Every node thus
+// appears in other nodes' headers, so a restore notices if a node's log is missing.
 const numListedPeers = 8
 
 // headerMembers returns the member list of a log header, given how far each member has archived.

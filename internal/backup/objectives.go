@@ -119,8 +119,9 @@ func (ds *Drills) objectives(snap *metadata.Snapshot) (out []*pb.RecoveryWish) {
 	return out
 }
 
-// drillForRestoreEstimate returns the latest drill that measured a restore of the bucket, or else of any bucket.
-// It returns nil if there is none.
+// drillForRestoreEstimate picks the drill from which to estimate a bucket's restore time. It
+// prefers the latest drill that restored this bucket, and falls back to the latest that restored
+// any bucket. It returns nil if there is none. The given drills must be sorted newest first.
 func drillFor(last []namedDrill, bucket string) (found *pb.RestoreDrill) {
 	for _, d := range last {
 		switch r := d.GetRestore(); {

@@ -36,13 +36,13 @@ type Options struct {
 	Access   *auth.Manager  // users and permissions
 	Budget   *budget.Budget // throttles background work under client load
 	Members  Members
-	Status   Status
+	Status   Status // this node's startup state and clock health
 	Peers    Peers
-	Prober   Prober
-	Replicas Replicas
-	Rounds   Rounds
-	Sessions Sessions
-	Purger   Purger
+	Prober   Prober   // sends this node's archiving progress to its peers
+	Replicas Replicas // write load on this node's replicas
+	Rounds   Rounds   // watermark rounds
+	Sessions Sessions // anti-entropy sessions
+	Purger   Purger   // tombstone garbage collection
 }
 
 // Members is this node's view of the other members.
@@ -51,7 +51,8 @@ type Members interface {
 	Responsive(ring.NodeID) bool
 	// GossipDead reports whether gossip considers a node dead.
 	GossipDead(ring.NodeID) bool
-	// IsFirstLiveMember reports whether this node runs the tasks that only one member needs to run.
+	// IsFirstLiveMember reports whether this node is the first live node in the ring's member list.
+	// That node runs the tasks that only one member needs to run.
 	IsFirstLiveMember() bool
 	// Name returns a node's display name.
 	Name(ring.NodeID) string

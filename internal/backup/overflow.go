@@ -33,6 +33,8 @@ func (a *Archiver) persistOverflowEnd(until causal.HLC) error {
 	return a.o.Store.SetMeta(overflowKey, binary.BigEndian.AppendUint64(nil, uint64(until)))
 }
 
+// lastOverflowEnd returns the end of the last period whose log segments were discarded because the
+// spool was full, or 0 if none is known.
 func (a *Archiver) lastOverflowEnd() causal.HLC {
 	a.mu.Lock()
 	defer a.mu.Unlock()
@@ -40,8 +42,8 @@ func (a *Archiver) lastOverflowEnd() causal.HLC {
 }
 
 // replacesDiscardedSegments reports whether a log segment covers a period whose original segments
-// were discarded because the spool was full. Only a segment whose start was moved back in time
-// (segment.NeedsScan) can do so.
+// were discarded because the spool was full. A replacement always has its start moved back in time,
+// and finds its changes by scanning the database (segment.NeedsScan).
 //
 // The overflow may have happened before a restart, so the function also loads a.overflowEnd from
 // disk. The first segment after a restart always needs a scan, and so triggers that load.
@@ -58,9 +60,10 @@ func (a *Archiver) replacesDiscardedSegments(segment *storage.Segment) (bool, er
 	return segment.From < a.overflowEnd, err
 }
 
-// requestBackupAfterOverflow asks all members for a full backup if an overflow has ended since the
-// last request. While some members do not support such requests, only this node's partitions get a
-// full backup; see duePartitions.
+// requestBackupAfterOverflow asks all members for a full backup if the spool has overflowed and
+// recovered since the last request. The backup closes the gap left by the discarded log segments.
+// While some members do not support such requests, only this node's partitions get a full backup;
+// see duePartitions.
 func (a *Archiver) requestBackupAfterOverflow(ctx context.Context) {
 	required := fullBackupRequiredAt(a.o.State.Snapshot().Archiving)
 	a.mu.Lock()

@@ -22,6 +22,7 @@ func newPeerReports() *peerReports {
 		lastContactTimes: make(map[ring.NodeID]time.Time)}
 }
 
+// record stores r as the peer's latest report, and notes the time of contact.
 func (p *peerReports) record(id ring.NodeID, r *pb.ArchiveReport, now time.Time) {
 	p.mu.Lock()
 	defer p.mu.Unlock()

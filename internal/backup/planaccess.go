@@ -56,9 +56,9 @@ func (c *accessCopies) hasUnarchivedChanges(metadata *metadata.Archived) bool {
 	return outdated && (len(c.names) == 0 || c.names[len(c.names)-1].String() <= name)
 }
 
-// nearestIntact returns the first intact copy of the users and permissions, searching c.names from
-// index i in the direction step (1 or -1), or an empty copy if there is none. It also describes the
-// copies that it had to skip.
+// nearestIntact returns the first intact copy of the users and permissions, or an empty copy if
+// there is none. The search starts at c.names[i]. It moves to newer copies if step is 1, and to
+// older ones if step is -1. The result lost describes the missing or damaged copies on the way.
 func (c *accessCopies) nearestIntact(
 	ctx context.Context, i, step int,
 ) (found auth.ArchiveCopy, lost []string, err error) {
@@ -75,8 +75,8 @@ func (c *accessCopies) nearestIntact(
 	return auth.ArchiveCopy{}, lost, nil
 }
 
-// laterRevocationWarnings warns of grants and passwords of b that were revoked after the restore
-// time.
+// laterRevocationWarnings warns of the grants and passwords in b that were revoked after the
+// restore time, because restoring b makes them valid again.
 func (c *accessCopies) laterRevocationWarnings(ctx context.Context, b *auth.Backup) (warnings []string, err error) {
 	newest, lost, err := c.nearestIntact(ctx, len(c.names)-1, -1)
 	if len(lost) > 0 {

@@ -58,14 +58,14 @@ func (pl *Planner) Plan(ctx context.Context, req *pb.RestoreBucketRequest) (*Pla
 		})
 }
 
-// maxRunningClusterLag is used to guess whether an archived cluster is still running. The cluster counts as
-// running if its latest restorable time is less than this long ago.
+// maxRunningClusterLag is used to guess whether an archived cluster is still running. The cluster
+// counts as running if its latest restorable time is less than this long ago.
 const maxLiveLag = 2 * idleUploadInterval
 
-// planWithHistory reads a cluster's archive, and calls plan with the History and the name of the
-// cluster's folder. If plan finds data missing, it is called again with a History that includes
-// deleted objects of a versioned S3 bucket. That retry is skipped if the cluster is running and has
-// simply not archived the requested time, atMs, yet.
+// planWithHistory reads a cluster's archive, and passes the History and the name of the cluster's
+// folder to the plan callback. If the callback finds data missing, it is called a second time. The
+// History then includes the deleted objects that a versioned S3 bucket still keeps. There is no
+// second call if the cluster is running and has simply not archived the requested time, atMs, yet.
 func planWithHistory[T any](
 	ctx context.Context, pl *Planner, cluster string, atMs int64, plan func(*history.History, string) (T, error),
 ) (out T, err error) {
@@ -162,9 +162,9 @@ func lastBucketNamed(
 	return last, found
 }
 
-// planWithFallback is like planAt, but can fall back to an earlier time. If the request specifies
-// no time and only the newest log objects are missing, it uses the latest time that does not need
-// those objects.
+// planWithFallback plans the restore of one bucket to the given time, or to an earlier one. It
+// falls back only if the request specifies no time and just the newest log objects are missing. It
+// then uses the latest time that does not need those objects.
 func (pl *Planner) planWithFallback(
 	ctx context.Context, h *history.History, folder string, req *pb.RestoreBucketRequest, at causal.HLC,
 ) (*Plan, error) {
@@ -268,7 +268,8 @@ func bucketsAt(versions []*metadata.Archived, at causal.HLC) map[string]*pb.Buck
 }
 
 // sourceBucketAt finds the bucket that had the given name at the restore time, and builds the
-// parameters for restoring it. versions is the result of readMetadata.
+// parameters for restoring it. versions holds the archived cluster metadata from around that time,
+// newest first.
 func sourceBucketAt(
 	versions []*metadata.Archived, name string, at causal.HLC,
 ) (bucket *pb.Bucket, r *pb.Restore, err error) {
@@ -313,9 +314,9 @@ func planSourceCut(ctx context.Context, h *history.History, r *pb.Restore, linea
 	if r.GetAllowPartial() {
 		return h.PlanPartialCut(ctx, b, causal.HLC(r.GetAtHlc()), causal.HLC(r.GetFromHlc()))
 	}
-	// The cluster metadata is needed here only to set b.SuccessorID, which enables an optional
-	// check. Tolerate missing or damaged metadata, because this function also runs when an already
-	// planned restore executes, and r holds everything else that the restore needs.
+	// This function also runs when an already planned restore executes, and r then holds everything
+	// that the restore requires. The cluster metadata only supplies b.SuccessorID, for an optional
+	// check of the archive. Missing or damaged metadata must therefore not fail the restore.
 	versions, _, err := readMetadata(ctx, h, causal.HLC(r.GetAtHlc()), false)
 	if err != nil && !errors.Is(err, store.ErrNotFound) && !errors.As(err, new(*archive.DamagedError)) {
 		return nil, err
@@ -327,9 +328,9 @@ func planSourceCut(ctx context.Context, h *history.History, r *pb.Restore, linea
 }
 
 // readMetadata returns up to two versions of the cluster metadata, newest first: the first version
-// archived at or after the given time, and the version before it. If partial is set, it skips
-// damaged versions and describes them in skipped. It then substitutes earlier versions or, failing
-// that, later ones.
+// archived at or after the given time, and the version before it. If partial is set, a damaged
+// version is not an error. The function describes the damage in the skipped result, and substitutes
+// an earlier version or, failing that, a later one.
 func readMetadata(
 	ctx context.Context, h *history.History, at causal.HLC, partial bool,
 ) (versions []*metadata.Archived, skipped []string, err error) {

@@ -20,7 +20,7 @@ import (
 
 // ClusterPlan describes the restore of a whole cluster to one point in time.
 type ClusterPlan struct {
-	At causal.HLC
+	At causal.HLC // the time to which the cluster is restored
 	// Cluster and ClusterID are the name and the hexadecimal ID of the source cluster.
 	Cluster, ClusterID string
 	// Buckets is sorted by name.
@@ -39,6 +39,7 @@ type BucketPlan struct {
 	Started bool
 }
 
+// isDrillBucket reports whether name is that of a temporary bucket created by a restore drill.
 func isDrillBucket(name string) bool {
 	_, ok := archive.ParseDrillBucket(name)
 	return ok
@@ -189,7 +190,8 @@ func (pl *Planner) planBuckets(
 	}
 }
 
-// planBucketsAt is like planBuckets for exactly the time p.At.
+// planBucketsAt sets p.Buckets and p.Warnings for a restore to exactly p.At, and returns the
+// archived cluster metadata for that time. Unlike planBuckets, it never picks an earlier time.
 func (pl *Planner) planBucketsAt(
 	ctx context.Context, h *history.History, p *ClusterPlan, partial bool,
 ) ([]*metadata.Archived, error) {
@@ -244,8 +246,8 @@ func bucketsToRestore(versions []*metadata.Archived, at causal.HLC) (names, warn
 // older release ran the restore, the recorded end time advances with each later change to the
 // bucket. The earliest end time therefore counts.
 func restoringAt(records []metadata.RestoreRecord, at causal.HLC) bool {
-	// A restore is identified by its start time. As of the time at, begun is the latest restore
-	// that had started, and ended is the latest restore that had finished.
+	// Both variables hold the start time of a restore. begun identifies the latest restore that had
+	// started by the given time, and ended identifies the latest one that had finished by then.
 	var begun, ended uint64
 	for _, r := range records {
 		if start := r.Restore.GetBegunHlc(); causal.HLC(start) <= at {

@@ -36,14 +36,14 @@ const (
 // behalf. The proxies fetch the data with ReadObject requests.
 type proxyTransfers struct {
 	mu         sync.Mutex
-	numStarted uint64
+	numStarted uint64                         // transfers started by this process; used to number them
 	objects    map[transferID]plaintextObject // one per pending UploadObject request
 }
 
 // transferID identifies one request to a peer (the proxy) to upload an object for this node.
 type transferID struct {
 	proxy  ring.NodeID
-	number uint64
+	number uint64 // assigned by this node; the proxy sends it back in ReadObject requests
 }
 
 // add makes an object readable by a proxy until remove is called. It returns the transfer number by
@@ -164,11 +164,11 @@ func proxiedObject(from ring.NodeID, req *pb.UploadObject) (plaintextObject, err
 type remoteBlocks struct {
 	ctx      context.Context
 	peers    Peers
-	sender   ring.NodeID
-	transfer uint64 // number by which the sender identifies the object
+	sender   ring.NodeID // the node that has the object's data
+	transfer uint64      // number by which the sender identifies the object
 
-	start int64 // offset of chunk within the object's block data
-	chunk []byte
+	start int64  // offset of chunk within the object's block data
+	chunk []byte // the most recently fetched data
 }
 
 // ReadAt implements io.ReaderAt.

@@ -17,9 +17,11 @@ const (
 	// maxSpoolReaders limits concurrent change feed reads of the spool. Each holds a block of about
 	// 1 MiB in memory.
 	maxSpoolReaders = 2
-	// maxReplyBytes bounds the bytes of items in a reply, unless a single item has more.
+	// maxReplyBytes limits the total size of the items in one change feed page. An item that
+	// exceeds the limit gets a page of its own.
 	maxReplyBytes = 256 << 10
-	// maxReplyBlocks limits the blocks scanned for one reply, because few items may match.
+	// maxReplyBlocks limits the blocks scanned for one reply. Without it, a feed that matches few
+	// items could scan the whole spool before its reply is full.
 	maxReplyBlocks = 16
 )
 
@@ -133,7 +135,7 @@ func (r *spoolReader) readBlock(f spool.File) (full bool, err error) {
 
 // itemFilter selects the items of a change feed.
 type itemFilter struct {
-	bucket uint64
+	bucket uint64 // bucket ID
 	prefix []byte // partition key prefix
 }
 

@@ -28,9 +28,9 @@ func recordBucket(t *metadata.Archived) (history.Bucket, bool) {
 	return history.Bucket{ID: b.GetId(), Created: causal.HLC(b.GetCreatedHlc())}, b.GetInternal()
 }
 
-// findRecordBucket looks for the bucket of transaction records in the archived metadata of the
-// cluster from which cut reads. The bucket is never dropped, so the newest readable metadata
-// suffices.
+// findRecordBucket looks up the bucket of transaction records in the source cluster's archived
+// metadata, which it reads through cut.History(). The bucket is never dropped, so the newest
+// readable metadata normally lists it.
 func findRecordBucket(ctx context.Context, cut *history.Cut) (b history.Bucket, found bool, err error) {
 	names, err := cut.History().MetadataNames(ctx, causal.MaxHLC)
 	if err != nil && !errors.Is(err, store.ErrNotFound) {

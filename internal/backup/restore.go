@@ -262,13 +262,13 @@ func (rs *restorer) sortAndWriteCut(
 type bucketWriter struct {
 	rs   *restorer
 	ctx  context.Context
-	snap *metadata.Snapshot
-	b    *metadata.Bucket
+	snap *metadata.Snapshot // cluster metadata whose ring determines which items this node owns
+	b    *metadata.Bucket   // the destination bucket
 	// writers commits batches while the next items are read.
 	writers     *errgroup.Group
-	stateMerger history.Merger // merges the archived states of the current item
-	merges      []storage.MergeRequest
-	batchBytes  int
+	stateMerger history.Merger         // merges the archived states of the current item
+	merges      []storage.MergeRequest // the current write batch, one request per item
+	batchBytes  int                    // size of the keys and states in the current batch
 }
 
 // mergeState merges one encoded archived state into the current item.
@@ -309,6 +309,8 @@ func (w *bucketWriter) add(key []byte) error {
 // errRestoreAborted means that the bucket is no longer being restored, or the ring has changed.
 var errRestoreAborted = errors.New("the restore was canceled, or the ring has changed")
 
+// flush starts committing the current batch in the background. It returns errRestoreAborted if the
+// bucket is no longer being restored or the ring has changed.
 func (w *bucketWriter) flush() error {
 	if current, ok := w.rs.o.State.Snapshot().BucketByID(w.b.ID); !ok || current.Restore == nil ||
 		bucketRestoreID(current) != bucketRestoreID(w.b) || w.rs.o.State.Snapshot().Epoch != w.snap.Epoch {
@@ -380,9 +382,10 @@ func sortDotsOnly(versions []causal.Version) {
 }
 
 // restoredPaxosMeta returns the Paxos state of a restored version, which starts over with a fresh
-// ballot. It returns nil unless the bucket is linearizable. The fencing token is kept, since later
-// leases have higher tokens. The outcomes of older request IDs are marked as forgotten, so that a
-// retried request is not applied twice.
+// ballot. It returns nil unless the bucket is linearizable. Keeping the old fencing token is safe,
+// because later leases get higher tokens. The new state does not list the requests that were
+// applied before the restore. It marks their outcomes as forgotten, so that a retry is not applied
+// twice.
 func restoredPaxosMeta(old *causal.PaxosMeta, dot causal.Dot) *causal.PaxosMeta {
 	if old == nil {
 		return nil

@@ -19,9 +19,9 @@ const LaterStateNotice = "a transaction may be restored in part, because the arc
 	"of an item; restore to another second"
 
 // applyCommittedLocks completes the transactions that had committed, but still held locks, at the
-// restore time. items holds the item states that were read from cut, and the transactions' writes
-// are added to it. If the restore tolerates an incomplete archive, missing describes the gaps in
-// the archived transaction records.
+// restore time. The items sorter holds the bucket's archived item states, and the function adds the
+// transactions' writes to that sorter. If the restore tolerates an incomplete archive, the result
+// describes the gaps in the archived transaction records.
 func (rs *restorer) applyCommittedLocks(
 	ctx context.Context, cut *history.Cut, items *storage.Sorter,
 ) (missing []string, err error) {

@@ -34,9 +34,9 @@ type restoreState struct {
 	problem string
 	// archiveIncomplete is set if the problem is that parts of the archive are missing or damaged.
 	archiveIncomplete bool
-	missingParts      []string  // the parts of the archive that the restored data lacks
-	retryAt           time.Time // earliest time of the next attempt
-	backoff           time.Duration
+	missingParts      []string      // the parts of the archive that the restored data lacks
+	retryAt           time.Time     // earliest time of the next attempt
+	backoff           time.Duration // current retry delay; doubles with each failure
 }
 
 // recordResult records the result of an attempt to advance the restore, and schedules a retry after
@@ -54,15 +54,18 @@ func (r *restoreState) recordResult(err error, now time.Time) {
 // restoreID identifies a restore by its destination bucket and start time.
 type restoreID struct{ bucket, startHLC uint64 }
 
+// bucketRestoreID returns the ID of the latest restore into b.
 func bucketRestoreID(b *metadata.Bucket) restoreID {
 	return restoreID{b.ID, uint64(b.RestoreStartedAt())}
 }
 
+// reportRestoreID returns the ID of the restore that a progress report describes.
 func reportRestoreID(r *pb.RestoreReport) restoreID {
 	return restoreID{r.GetBucketId(), r.GetBegunHlc()}
 }
 
-// reconcile drops the state of finished restores and creates that of new ones.
+// reconcile makes the table match the given buckets, which are the ones being restored. It adds an
+// entry for each new restore, and deletes the entries of restores that have ended.
 func (t *restoreTable) reconcile(buckets []*metadata.Bucket) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -78,6 +81,7 @@ func (t *restoreTable) reconcile(buckets []*metadata.Bucket) {
 	}
 }
 
+// reports returns this node's progress in each running restore, in the form sent to peers.
 func (t *restoreTable) reports() (out []*pb.RestoreReport) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -95,6 +99,7 @@ func (t *restoreTable) reports() (out []*pb.RestoreReport) {
 	return out
 }
 
+// progress returns a copy of this node's progress in restoring b, or the zero value if it has none.
 func (t *restoreTable) progress(b *metadata.Bucket) restoreState {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -104,6 +109,8 @@ func (t *restoreTable) progress(b *metadata.Bucket) restoreState {
 	return restoreState{}
 }
 
+// updateProgress calls change, under t.mu, on this node's progress in restoring b. It does nothing
+// if the table has no entry for that restore.
 func (t *restoreTable) updateProgress(b *metadata.Bucket, change func(*restoreState)) {
 	t.mu.Lock()
 	defer t.mu.Unlock()

@@ -15,10 +15,10 @@ import (
 )
 
 const (
-	// maxRetainedSegments limits how many finished log segments this node retains until all members
-	// have archived that period. If a peer's process ends, this node uses these segments to find
-	// and archive the peer's writes. It finds older writes by scanning the database for their
-	// timestamps.
+	// maxRetainedSegments limits how many finished log segments this node retains. A segment is
+	// normally retained until all members have archived its period. If a peer dies before then,
+	// this node uses the segment to find and archive the peer's writes. Without the segment, it
+	// must scan the database for writes from that period.
 	maxRetainedSegments = 20
 )
 
@@ -26,7 +26,7 @@ const (
 // dead, before it had archived all of its writes. This node therefore archives the writes that it
 // received from the process as a replica.
 type takeover struct {
-	process uint64
+	process uint64 // ID of the ended process
 	// from is the time up to which the process had archived its own writes.
 	from causal.HLC
 	// until is the time up to which segments must be uploaded before the process's writes count as
@@ -48,11 +48,11 @@ func (a *Archiver) spoolPending(ctx context.Context) error {
 	return nil
 }
 
-// handleOverflow does nothing unless err means that the spool (the on-disk upload queue) or the
-// disk is full. In that case, it discards all finished log segments, and extends the current
-// segment back in time to cover their period. The extended segment lacks data that this node handed
-// off or dropped meanwhile, so handleOverflow also records that the segment must be marked as an
-// overflow and followed by a full backup.
+// handleOverflow returns err unchanged unless err means that the spool (the on-disk upload queue)
+// or the disk is full. In that case, it discards all finished log segments, and extends the open
+// segment back in time to cover their period. The extended segment will lack any data that this
+// node has handed off or dropped meanwhile. handleOverflow therefore also persists the time of the
+// overflow, which later flags the segment as incomplete and triggers a full backup.
 func (a *Archiver) handleOverflow(err error) error {
 	if !errors.As(err, new(*spool.FullError)) && !errors.As(err, new(*storage.DiskFullError)) &&
 		!errors.Is(err, syscall.ENOSPC) {
@@ -196,10 +196,10 @@ func (a *Archiver) requestTakeover(process uint64, from causal.HLC) {
 	}
 }
 
-// takeOverProcess spools the writes that this node received from an ended server process. It reads
-// them from the finished log segments that this node still retains. If those start after c.from, it
-// also moves the start of the open segment back to c.from, so that this segment picks up the older
-// writes, and returns true.
+// takeOverProcess spools the writes that this node received from an ended server process after
+// c.from. It reads them from the finished log segments that this node still retains. Those segments
+// may not reach back to c.from. In that case, the function also extends the open segment back to
+// c.from to pick up the older writes, and returns widened = true.
 func (a *Archiver) takeOverProcess(ctx context.Context, c takeover) (widened bool, err error) {
 	segments := a.o.Store.SegmentLog().FinishedSegments()
 	if widened = c.from < a.spooledUntil && (len(segments) == 0 || segments[0].From > c.from); widened {
@@ -219,9 +219,9 @@ func (a *Archiver) takeOverProcess(ctx context.Context, c takeover) (widened boo
 	return widened, nil
 }
 
-// releaseSegments closes the spooled segments that end by frontier, the time up to which all
-// members have archived their writes. It also closes the oldest spooled segments in excess of
-// maxRetainedSegments.
+// releaseSegments closes the spooled segments that this node no longer needs in order to archive a
+// failed peer's writes. Those are the segments that end at or before the archive frontier. It also
+// closes the oldest spooled segments in excess of maxRetainedSegments.
 func (a *Archiver) releaseSegments(frontier causal.HLC) (err error) {
 	segments := a.o.Store.SegmentLog().FinishedSegments()
 	for i, segment := range segments {

@@ -10,16 +10,16 @@ import (
 
 // Service holds the backup components of one node. Run owns their goroutines.
 type Service struct {
-	Archiver *Archiver
-	Uploader *Uploader
-	Planner  *Planner
-	Feed     *Feed
-	Monitor  *Monitor
-	Drills   *Drills
+	Archiver *Archiver // records this node's changes and tracks archiving progress
+	Uploader *Uploader // writes objects to the archive
+	Planner  *Planner  // plans restores and undos
+	Feed     *Feed     // serves change feeds
+	Monitor  *Monitor  // reports the backup status
+	Drills   *Drills   // stores the reports of rehearsed restores and failovers
 
 	fullBackups  *fullBackupRunner
 	restorer     *restorer
-	accessCopier *accessCopier
+	accessCopier *accessCopier // archives the users and permissions
 }
 
 // New returns an idle Service. The caller must call Archiver.Start and then Run.

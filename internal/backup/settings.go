@@ -110,6 +110,7 @@ func policyText(p pb.ConflictPolicy) string {
 	return strings.ToLower(strings.TrimPrefix(p.String(), "CONFLICT_POLICY_"))
 }
 
+// placementText formats the replica count of each datacenter, for example "east=2, west=1".
 func placementText(replicas map[string]uint32) string {
 	var parts []string
 	for _, datacenter := range slices.Sorted(maps.Keys(replicas)) {

@@ -4,19 +4,19 @@ import "time"
 
 // Stats holds the backup metrics. It converts to telemetry.Archive, which documents the fields.
 type Stats struct {
-	DataLossWindow time.Duration
-	SpoolBytes     uint64
-	Uploads        uint64
-	Failed         uint64 // failed attempts to open the archive or to upload
-	FullBackupAge  time.Duration
+	DataLossWindow time.Duration // period of writes that losing all nodes now would lose
+	SpoolBytes     uint64        // bytes on this node's disk that await upload
+	Uploads        uint64        // objects that this node has written to the archive
+	Failed         uint64        // failed attempts to open the archive or to upload
+	FullBackupAge  time.Duration // age of the oldest full backup among this node's partitions
 
 	Unrestorable bool // the last archive check found that the latest writes cannot be restored
-	CheckFailed  bool
+	CheckFailed  bool // the last archive check could not be completed
 
-	DrillAge    time.Duration
-	DrillFailed bool
-	RPOMissed   int // number of buckets that miss their recovery point objective
-	RTOMissed   int // number of buckets that miss their recovery time objective
+	DrillAge    time.Duration // time since the last restore drill or, if none, since backups were enabled
+	DrillFailed bool          // the last restore drill found problems
+	RPOMissed   int           // number of buckets that miss their recovery point objective
+	RTOMissed   int           // number of buckets that miss their recovery time objective
 }
 
 // Stats returns the backup metrics. All gauges are 0 while backups are disabled.

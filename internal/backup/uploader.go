@@ -82,8 +82,8 @@ type Uploader struct {
 	peers *peerReports
 
 	routing   uploadRouting
-	transfers proxyTransfers
-	proxySem  chan struct{} // semaphore for uploads on behalf of other nodes
+	transfers proxyTransfers // objects that peers are uploading for this node
+	proxySem  chan struct{}  // semaphore for uploads on behalf of other nodes
 }
 
 // uploadRouting is the state that chooses between direct uploads and proxies.
@@ -100,8 +100,9 @@ type uploadRouting struct {
 	// hedgeIneffectiveAt is when hedging last failed to help: an upload took longer than
 	// logHedgeDelay even though a parallel attempt through another node was allowed.
 	hedgeIneffectiveAt time.Time
-	// lastProxy is the proxy that was last used. The search for proxies starts there, or after it
-	// if skipLastProxy is set because that proxy did not succeed.
+	// lastProxy is the peer that this node last asked to upload on its behalf. The next upload
+	// prefers the same peer. skipLastProxy is set until that peer succeeds, and makes the next
+	// upload prefer the following peer in ID order instead.
 	lastProxy     ring.NodeID
 	skipLastProxy bool
 }
@@ -113,8 +114,9 @@ func (r *uploadRouting) update(change func()) {
 	change()
 }
 
-// stallTimeout returns the stall timeout for log objects. It grows with the archive's latency, so
-// that an archive that is slow for all nodes does not receive every object twice.
+// stallTimeout returns how long a log upload may make no progress before a parallel attempt starts
+// through another node. The timeout grows with the archive's latency. Otherwise, an archive that is
+// slow for all nodes would receive every object twice.
 func (r *uploadRouting) stallTimeout() time.Duration {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -154,7 +156,8 @@ func (u *Uploader) put(ctx context.Context, o plaintextObject, stall time.Durati
 	return u.putHedged(ctx, objectUpload{u: u, object: o}, requestHedger{stallTimeout: stall}).err
 }
 
-// putHedged is put with a detailed result. h supplies the time limits.
+// putHedged uploads an object directly or through a peer, and reports which node succeeded and how
+// long it took. h supplies the delays after which parallel attempts start.
 func (u *Uploader) putHedged(ctx context.Context, upload objectUpload, h requestHedger) hedgeResult {
 	ctx, cancel := context.WithTimeout(ctx,
 		baseRequestTimeout+time.Duration(upload.object.blockBytes()/minBytesPerSecond)*time.Second)
@@ -194,6 +197,7 @@ func (up objectUpload) attempt(ctx context.Context, via ring.NodeID, progressed 
 	return u.putVia(ctx, via, o)
 }
 
+// onStall stops this node from uploading for its peers if its own log upload has stalled.
 func (up objectUpload) onStall() {
 	if r := &up.u.routing; up.isLog {
 		r.update(func() { r.directUploadHealthy = false })
@@ -227,7 +231,8 @@ func orderRoutes(self ring.NodeID, candidates []ring.NodeID, at int, stalled boo
 	return slices.Insert(routes, 0, self)
 }
 
-// proxies returns the live members that report no archiving problem, sorted by ID.
+// proxies returns the peers that can upload on this node's behalf, sorted by ID. They are the live
+// members that report no archiving problem.
 func (u *Uploader) proxies() (ids []ring.NodeID) {
 	snap := u.o.State.Snapshot()
 	if !snap.MembersSupport(metadata.FeatureCheckedRestore) {

@@ -15,8 +15,8 @@ import (
 	"github.com/starling-db/starling/ring"
 )
 
-// maxConcurrentPolls is how many members a Watch reads at once. Each reply stays in memory until
-// the client has received it.
+// maxConcurrentPolls is how many members a Watch reads at once. It bounds memory use, because each
+// member's reply stays in memory until the client has received it.
 const maxConcurrentPolls = 4
 
 // Feed serves change feeds to clients. It also lets the feeds on other members read this node's

@@ -10,10 +10,11 @@ import (
 	"github.com/starling-db/starling/ring"
 )
 
-// A watch sees the writes of an unreachable member only once the other members have declared it
-// failed and archived their replicas of those writes. That does not happen if this node is in a
-// minority, or if the other members can still reach that member. In both cases the watch would omit
-// new writes for as long as the network partition lasts, so this node refuses to serve watches.
+// A watch cannot read changes from a member that this node cannot reach. It sees that member's
+// writes only after the other members declare the member failed and archive their replicas of the
+// writes. That is of no help if this node is in a minority, and never happens if the others can
+// still reach the member. In both cases the watch would omit new writes for as long as the network
+// partition lasts, so this node refuses to serve watches.
 
 // checkConnected returns a NOT_READY error, which sends clients to another node, if a network
 // partition may hide writes from this node.
@@ -50,9 +51,9 @@ func (l *progressLedger) countReachable(members []ring.NodeID, alive func(ring.N
 	return n
 }
 
-// findPartialPartition detects a partial network partition. hidden is a member that has not
-// responded to this node for failureGracePeriod. via is a live peer whose latest report does not
-// treat that member as failed.
+// findPartialPartition looks for a member that this node cannot reach but a peer can. The result
+// hidden is the member, which has not responded to this node for failureGracePeriod. The result via
+// is the live peer, whose latest report does not treat the member as failed.
 func (l *progressLedger) findPartialPartition(
 	reports map[ring.NodeID]*pb.ArchiveReport, alive func(ring.NodeID) bool, now time.Time,
 ) (hidden, via ring.NodeID, found bool) {
@@ -109,7 +110,7 @@ type peerSighting struct {
 
 // peerSightings returns the members that this node considers failed but that a live peer's latest
 // log header still lists. A peer stops listing a member once the member has failed and its writes
-// are archived. The peer lists it again after it restarts.
+// are archived. If the member restarts, the peer lists it again.
 //
 // A peer's header and its archiving progress arrive in the same report. This node therefore learns
 // of a restarted member before it could wrongly count that member's new writes as archived.

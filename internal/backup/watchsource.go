@@ -59,8 +59,9 @@ func (s *watchSource) recordFailure(now time.Time) (stalled bool) {
 // emitError wraps an error from emit, to distinguish it from a read error.
 type emitError struct{ error }
 
-// read emits the new changes of one node. complete means that all of its changes up to the archive
-// frontier have been emitted.
+// read emits the new changes of one node. The member flag is false if the node has left the
+// cluster. The result is true if all of the node's changes up to the archive frontier have been
+// emitted.
 func (w *Watch) read(ctx context.Context, id ring.NodeID, s *watchSource, member bool) (complete bool, err error) {
 	responded := member && (id == w.feed.o.Self || w.feed.o.Members.Responsive(id))
 	if responded {
@@ -140,6 +141,8 @@ func (w *Watch) readSpool(ctx context.Context, id ring.NodeID, s *watchSource) e
 	}
 }
 
+// requestChanges fetches one page of changes from the spool of the given node, which may be this
+// node.
 func (w *Watch) requestChanges(ctx context.Context, id ring.NodeID, req *pb.ReadChanges) (*pb.ReadChangesReply, error) {
 	ctx, cancel := context.WithTimeout(ctx, pollTimeout)
 	defer cancel()
@@ -153,6 +156,7 @@ func (w *Watch) requestChanges(ctx context.Context, id ring.NodeID, req *pb.Read
 	return reply.GetReadChanges(), err
 }
 
+// emitItems delivers items to the client, one call at a time. It wraps any error in an emitError.
 func (w *Watch) emitItems(ctx context.Context, items []*pb.RangeItem) error {
 	if len(items) == 0 {
 		return nil

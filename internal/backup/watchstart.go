@@ -15,8 +15,8 @@ import (
 	pb "github.com/starling-db/starling/proto/starling/v1"
 )
 
-// watchRetention is how far back a change feed can start. Pruning never deletes the last day of the
-// log.
+// watchRetention is how far back a change feed can start. The archive still has those changes,
+// because pruning never deletes the last day of the log.
 const watchRetention = 24 * time.Hour
 
 // ResolveWatchStart converts a change feed's requested start time to a segment boundary (the last

@@ -45,10 +45,10 @@ type UndoWindow struct {
 // Close aborts all reads of the window's archived views. It may be called more than once.
 func (w *UndoWindow) Close() { w.cancel() }
 
-// OpenUndoWindow prepares an undo of the period (from, to]. It checks that the archive has an exact
-// and complete record of the bucket since the start of the period. It first waits briefly until the
-// end of the period is archived or, for a last-write-wins or add-wins bucket, until the current
-// time is archived. The window remains usable after ctx is done.
+// OpenUndoWindow prepares an undo of the period (from, to]. It first waits briefly until the end of
+// the period is archived. For a last-write-wins or add-wins bucket, it waits until the current time
+// is archived. It then checks that the archive has an exact and complete record of the bucket since
+// the start of the period. The window remains usable after ctx is done.
 func (pl *Planner) OpenUndoWindow(ctx context.Context, b *metadata.Bucket, from, to causal.HLC) (*UndoWindow, error) {
 	archiving := pl.o.State.Snapshot().Archiving
 	switch {
@@ -117,8 +117,8 @@ func (pl *Planner) findCuts(ctx context.Context, w *UndoWindow, b *metadata.Buck
 	return err
 }
 
-// exactCut is like History.PlanCut, but fails if the archive cannot reproduce the exact state at
-// the given time (see History.IsInexactAt).
+// exactCut returns a view of the bucket's archived state at the given time. It fails if the archive
+// can only approximate that state (see History.IsInexactAt).
 func exactCut(
 	ctx context.Context, h *history.History, b history.Bucket, at, archiveStart causal.HLC,
 ) (*history.Cut, error) {

@@ -24,6 +24,8 @@ const (
 
 var castagnoli = crc32.MakeTable(crc32.Castagnoli)
 
+// appendFooter appends the footer and trailer of f to dst. The "more" byte is 1 if the segment
+// continues in the next file.
 func appendFooter(dst []byte, f *File) []byte {
 	start := len(dst)
 	more := byte(0)

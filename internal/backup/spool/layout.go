@@ -14,9 +14,10 @@ import (
 // time, so that an archive outage does not exhaust memory.
 const maxFilesWithCachedContents = 1000
 
-// layout arranges the blocks of files in a log object, and returns the header's segment entries and
-// the blocks. If it cannot read some block to find out which buckets the block holds, the blocks
-// stay in time order and body.BlockContents is nil.
+// layout decides the order in which the blocks of the given files appear in a log object. It
+// returns the segment entries for the object's header, and the object's body. Blocks are normally
+// grouped by bucket. If a block cannot be read to find its buckets, all blocks stay in time order
+// and body.BlockContents is nil.
 func (s *Spool) layout(files []File) (entries []archive.Segment, body archive.ObjectBody) {
 	segments, starts, known := make([]archive.SegmentBlocks, len(files)), make([][]int64, len(files)), true
 	for i, f := range files {
@@ -107,7 +108,7 @@ func (s *Spool) readBlockContents(f File) ([]archive.BlockContent, error) {
 // extentReader is the concatenation of blocks from spool files.
 type extentReader struct {
 	spool   *Spool
-	extents []extent
+	extents []extent // one per block, in concatenation order
 }
 
 // extent locates one block, both in its spool file and in the concatenation.

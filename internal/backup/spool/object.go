@@ -6,9 +6,10 @@ import (
 	"github.com/starling-db/starling/internal/backup/archive"
 )
 
-// LogObjectContents builds the unencrypted contents of a log object from spool files. header is the
-// encoding of log with the files' segments added, and sizes holds the block sizes. The blocks
-// reader opens the files on demand, and fails if the spool has removed them.
+// LogObjectContents builds the unencrypted contents of a log object from spool files. It adds the
+// files' segments to the given log header, and returns the encoded header, the size of each block,
+// and a reader of the blocks. The reader opens the files on demand, and fails if the spool has
+// removed them.
 //
 // The object includes an index of each bucket's blocks, unless a file could not be read to build
 // it.

@@ -18,10 +18,10 @@ const (
 // instead of hundreds.
 type Pack struct {
 	Name   archive.Name
-	Header archive.LogHeader
-	Files  []File
+	Header archive.LogHeader // header of the last combined log object
+	Files  []File            // spool files of all combined log objects
 
-	bytes int64
+	bytes int64 // total size of the blocks in Files
 }
 
 // Packs groups the log objects of a process into packs. The zero value is ready to use. It is not
@@ -60,5 +60,6 @@ func (p *Packs) Add(name archive.Name, log archive.LogHeader, files []File) (don
 	return done
 }
 
-// packPeriodIndex returns the index of the packPeriod in which an object ends.
+// packPeriodIndex divides time into intervals of length packPeriod, and returns the index of the
+// interval in which a log object ends. Only objects with the same index can share a pack.
 func packPeriodIndex(n archive.Name) int64 { return n.End.Millis() / packPeriod.Milliseconds() }

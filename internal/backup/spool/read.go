@@ -13,8 +13,8 @@ import (
 	"github.com/starling-db/starling/causal"
 )
 
-// maxEndSkew bounds how far the end times of spooled segments can be out of order. A segment ends
-// at most this long before any segment that was written earlier.
+// maxEndSkew bounds how far the end times of spooled segments can be out of order. If segment B is
+// spooled after segment A, then B.End is at least A.End minus maxEndSkew.
 const maxEndSkew = time.Minute
 
 // removedFiles summarizes the deleted files, so that readers can detect gaps.
@@ -26,6 +26,7 @@ type removedFiles struct {
 	maxPriorEnd causal.HLC
 }
 
+// record notes that f has been deleted.
 func (r *removedFiles) record(f File) {
 	r.maxNumber, r.maxEnd = max(r.maxNumber, f.number), max(r.maxEnd, f.End)
 }
@@ -54,7 +55,7 @@ func (s *Spool) NextFileNumber() uint64 {
 }
 
 // FilesFromNumber returns the files whose sequence number is at least the given number, in write
-// order. complete is false if any of them has been deleted.
+// order. complete is false if a file in that range has already been deleted.
 func (s *Spool) FilesFromNumber(number uint64) (files []File, complete bool) {
 	files = s.list(func(f File) bool { return f.number >= number })
 	s.mu.Lock()
@@ -97,6 +98,7 @@ func (s *Spool) fileIndex(f File) (at int, found bool) {
 	})
 }
 
+// open opens f for reading. It looks up the file's current name, which changes after the upload.
 func (s *Spool) open(f File) (vfs.File, error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()

@@ -60,10 +60,10 @@ type Spool struct {
 	mu             sync.Mutex
 	files          []File // in write order
 	nextFileNumber uint64
-	pendingBytes   int64 // size of the files that await upload
-	retainedBytes  int64 // size of the uploaded files
-	numQuarantined int   // files that Open could not read
-	removed        removedFiles
+	pendingBytes   int64        // size of the files that await upload
+	retainedBytes  int64        // size of the uploaded files
+	numQuarantined int          // files that Open could not read
+	removed        removedFiles // summary of the deleted files
 }
 
 // FullError reports that the pending bytes have reached Options.MaxPendingBytes.
@@ -164,7 +164,7 @@ func (s *Spool) path(f File) string {
 	return s.FS.PathJoin(s.Dir, fmt.Sprintf("%010d%s", f.number, suffix))
 }
 
-// Write stores a log segment and returns its files. The callback fill supplies the segment's items
+// Write stores a log segment and returns its files. The fill callback supplies the segment's items
 // by calling add for each one. The segment is written atomically, and is durable when Write
 // returns. A *FullError reports a full spool.
 func (s *Spool) Write(segment archive.Segment, fill func(add func(archive.Item) error) error) ([]File, error) {

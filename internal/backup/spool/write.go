@@ -17,13 +17,14 @@ type writer struct {
 	nextFileNumber uint64 // number of the next file
 	// remainingBytes is the space left before the spool reaches MaxPendingBytes.
 	remainingBytes int64
-	files          []File
+	files          []File // the segment's completed files
 
 	file              vfs.File // the file being written, or nil
 	tempPath          string   // path of file until it is complete
 	uncompressedBytes int64    // uncompressed size of the items in file
 }
 
+// add appends an item to the segment. It starts a new file if the current one is full.
 func (w *writer) add(i archive.Item) error {
 	if w.uncompressedBytes >= w.s.MaxFileBytes {
 		if err := w.finishFile(true); err != nil {
@@ -37,6 +38,7 @@ func (w *writer) add(i archive.Item) error {
 	return w.s.packer.Add(i)
 }
 
+// openFile creates the segment's next file under a temporary name, unless a file is already open.
 func (w *writer) openFile() (err error) {
 	if w.file != nil {
 		return nil
