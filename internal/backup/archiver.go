@@ -101,7 +101,7 @@ func newArchiver(o *Options, conn *archiveConn, u *Uploader, peers *peerReports,
 	}
 }
 
-// archiverStateKey is the storage metadata key of the archiving state that survives restarts.
+// stateKey is the storage metadata key of the archiving state that survives restarts.
 const stateKey = "node/archive"
 
 // Start begins recording changes if backups are enabled. The node must call it at startup, before

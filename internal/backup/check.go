@@ -69,7 +69,7 @@ type checkCache struct {
 	doneCh     chan struct{} // nil unless a caller waits; closed when the next check ends
 }
 
-// isReusable reports whether the cached result r can stand in for a new archive check. The result
+// reusable reports whether the cached result r can stand in for a new archive check. The result
 // must be recent enough under policy p, and its backup state must equal the subject argument. r may
 // be nil.
 func (r *checkResult) reusable(p checkReusePolicy, subject checkedBackupState, now time.Time) bool {

@@ -64,7 +64,7 @@ func (a *Archiver) checkArchivedOrPromptUpload(at causal.HLC) bool {
 	return false
 }
 
-// uploadOnMetadataChangeLoop prompts a log upload after each change to the cluster metadata, so
+// metadataFrontierLoop prompts a log upload after each change to the cluster metadata, so
 // that the change soon becomes restorable. This also covers users and permissions, because
 // archiving a new copy of them changes the metadata. An idle cluster uploads only once a minute, so
 // without this loop a restore to the latest time would lack the last changes to buckets and

@@ -26,7 +26,7 @@ import (
 )
 
 const (
-	// fullBackupRecordsKey is the storage metadata key of this node's backupRecords.
+	// fullBackupsKey is the storage metadata key of this node's backupRecords.
 	fullBackupsKey = "node/bases"
 	// fullBackupPollInterval is how often a node checks which full backups are due.
 	fullBackupPollInterval = 10 * time.Second

@@ -19,7 +19,7 @@ type requestHedger struct {
 	self ring.NodeID
 	// stallTimeout is how long all attempts may make no progress before another one starts.
 	stallTimeout time.Duration
-	// hedgeDelay, if not zero, is the delay after which a second attempt starts even if the first
+	// overdueAfter, if not zero, is the delay after which a second attempt starts even if the first
 	// has not stalled.
 	overdueAfter time.Duration
 }

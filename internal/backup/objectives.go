@@ -94,7 +94,7 @@ func (ds *Drills) RecoveryObjectives(ctx context.Context) ([]*pb.RecoveryWish, *
 	return objectives, last[0].Drill
 }
 
-// cachedRestoreDrills returns the cached reports of restore drills, newest first.
+// lastDrills returns the cached reports of restore drills, newest first.
 func (ds *Drills) lastDrills() []namedDrill {
 	ds.cache.mu.Lock()
 	defer ds.cache.mu.Unlock()
@@ -119,7 +119,7 @@ func (ds *Drills) objectives(snap *metadata.Snapshot) (out []*pb.RecoveryWish) {
 	return out
 }
 
-// drillForRestoreEstimate picks the drill from which to estimate a bucket's restore time. It
+// drillFor picks the drill from which to estimate a bucket's restore time. It
 // prefers the latest drill that restored this bucket, and falls back to the latest that restored
 // any bucket. It returns nil if there is none. The given drills must be sorted newest first.
 func drillFor(last []namedDrill, bucket string) (found *pb.RestoreDrill) {

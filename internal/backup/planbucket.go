@@ -58,7 +58,7 @@ func (pl *Planner) Plan(ctx context.Context, req *pb.RestoreBucketRequest) (*Pla
 		})
 }
 
-// maxRunningClusterLag is used to guess whether an archived cluster is still running. The cluster
+// maxLiveLag is used to guess whether an archived cluster is still running. The cluster
 // counts as running if its latest restorable time is less than this long ago.
 const maxLiveLag = 2 * idleUploadInterval
 

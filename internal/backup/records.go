@@ -14,7 +14,7 @@ import (
 	pb "github.com/starling-db/starling/proto/starling/v1"
 )
 
-// transactionRecordBucket returns the bucket of transaction records, if the metadata lists it.
+// recordBucket returns the bucket of transaction records, if the metadata lists it.
 //
 // The result deliberately leaves Linearizable unset. With that flag, a reader searches the log
 // after the restore time for rejected Paxos proposals. A transaction's outcome would then depend on

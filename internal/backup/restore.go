@@ -41,10 +41,10 @@ type restorer struct {
 
 const (
 	restorePollInterval = time.Second
-	// activeRestorePollInterval replaces restorePollInterval as the polling delay while any bucket is
+	// restoreStepInterval replaces restorePollInterval as the polling delay while any bucket is
 	// being restored.
 	restoreStepInterval = 100 * time.Millisecond
-	// numRestoreWriters is the number of concurrent writers in a restore.
+	// restoreWriters is the number of concurrent writers in a restore.
 	restoreWriters = 2
 	// maxMergeBytes and maxMergeItems limit the size of a write batch.
 	maxMergeBytes, maxMergeItems = 4 << 20, 8192
@@ -82,7 +82,7 @@ func (rs *restorer) run(ctx context.Context) {
 	}
 }
 
-// runNextPhase runs the next phase of a bucket's restore, if it is ready. The phases are: write
+// step runs the next phase of a bucket's restore, if it is ready. The phases are: write
 // this node's items, verify and back up the replicas, and open the bucket to clients. It does
 // nothing during a rebalance, which changes owners.
 func (rs *restorer) step(ctx context.Context, snap *metadata.Snapshot, b *metadata.Bucket) error {
@@ -367,7 +367,7 @@ func restoredState(s causal.State, key []byte, at causal.HLC, b *metadata.Bucket
 	return causal.State{Versions: out}
 }
 
-// reassignDotsInOrder redistributes the versions' dots so that the first version gets the lowest
+// sortDotsOnly redistributes the versions' dots so that the first version gets the lowest
 // dot, the second version the next, and so on. All other fields stay in place. Sorting the versions
 // by dot afterwards therefore keeps their current order.
 func sortDotsOnly(versions []causal.Version) {

@@ -35,13 +35,13 @@ const (
 	minLogStallTimeout = 2 * time.Second
 	maxLogStallTimeout = 30 * time.Second
 	bulkStallTimeout   = time.Minute
-	// logHedgeDelay is how long the upload of a log object may take, even with progress, before a
+	// logOverdueAfter is how long the upload of a log object may take, even with progress, before a
 	// parallel attempt starts through another node. If that does not speed up the upload, the
 	// archive is probably slow for all nodes, and this time limit is suspended for
-	// logHedgeCooldown.
+	// overdueCooldown.
 	logOverdueAfter = 4 * time.Second
 	overdueCooldown = 30 * time.Second
-	// directRetryInterval is how often a node that uploads through peers retries a direct upload.
+	// probeInterval is how often a node that uploads through peers retries a direct upload.
 	probeInterval = 10 * time.Second
 	// maxProxies is how many peers one upload tries as proxies before it backs off.
 	maxProxies = 3
@@ -98,7 +98,7 @@ type uploadRouting struct {
 	// was still running.
 	directStalledAt time.Time
 	// hedgeIneffectiveAt is when hedging last failed to help: an upload took longer than
-	// logHedgeDelay even though a parallel attempt through another node was allowed.
+	// logOverdueAfter even though a parallel attempt through another node was allowed.
 	hedgeIneffectiveAt time.Time
 	// lastProxy is the peer that this node last asked to upload on its behalf. The next upload
 	// prefers the same peer. skipLastProxy is set until that peer succeeds, and makes the next
@@ -107,7 +107,7 @@ type uploadRouting struct {
 	skipLastProxy bool
 }
 
-// withLock calls change while holding r.mu.
+// update calls change while holding r.mu.
 func (r *uploadRouting) update(change func()) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -246,7 +246,7 @@ func (u *Uploader) proxies() (ids []ring.NodeID) {
 	return ids
 }
 
-// checkCanUpload returns an error if this node has neither a proxy nor access to the archive.
+// checkRoutable returns an error if this node has neither a proxy nor access to the archive.
 func (u *Uploader) checkRoutable(ctx context.Context) error {
 	if len(u.proxies()) > 0 {
 		return nil

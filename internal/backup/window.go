@@ -78,7 +78,7 @@ func (pl *Planner) OpenUndoWindow(ctx context.Context, b *metadata.Bucket, from,
 	return w, nil
 }
 
-// planWindowCuts waits for the undo's period to be archived, and then sets the archived views of
+// findCuts waits for the undo's period to be archived, and then sets the archived views of
 // the bucket in w (Start, End and so on). archiveStart is when backups were enabled.
 func (pl *Planner) findCuts(ctx context.Context, w *UndoWindow, b *metadata.Bucket, archiveStart causal.HLC) error {
 	end := boundaryAfter(w.To.Millis())
