@@ -69,7 +69,7 @@ type checkCache struct {
 	doneCh     chan struct{} // nil unless a caller waits; closed when the next check ends
 }
 
-// reusable reports whether the cached result r can stand in for a new archive check. The result
+// reusable reports whether the cached result r can replace a new archive check. The result
 // must be recent enough under policy p, and its backup state must equal the subject argument. r may
 // be nil.
 func (r *checkResult) reusable(p checkReusePolicy, subject checkedBackupState, now time.Time) bool {
@@ -188,7 +188,7 @@ func (mon *Monitor) survey(ctx context.Context, requests *atomic.Int64) (*mainte
 }
 
 // assessSurvey converts a survey of the archive's objects into the result of a check. The parameter
-// uploaded is the time up to which the members say that they have uploaded all writes. If the
+// uploaded is the time up to which the members report that they have uploaded all writes. If the
 // archive cannot be restored to about that time, the result reports a problem. The starting flag
 // means that the first full backup is not expected to be complete yet.
 func assessSurvey(report *maintenance.Report, uploaded causal.HLC, starting bool) *pb.ArchiveCheck {
