@@ -5,9 +5,9 @@ import (
 	"github.com/starling-db/starling/internal/backup/archive"
 )
 
-// blockRanges returns the half-open block ranges of the segments that start before the given time.
-// It coalesces adjacent ranges, because each range costs a request and a merged log object has
-// hundreds of segments.
+// blockRanges returns the blocks to read from a log object, as ranges [first, end) of block
+// indexes. It includes only the segments that start before the given time. Each range costs one
+// read request, and an object can have hundreds of segments, so adjacent ranges are joined.
 func blockRanges(segments []archive.Segment, at causal.HLC) (out [][2]int) {
 	end := 0
 	for _, segment := range segments {

@@ -11,12 +11,12 @@ import (
 )
 
 // maxEndSkew bounds how far the end times of one server process's log objects can be out of order.
-// An object ends at most this long before any object with a lower number.
+// For example, object 8 may end earlier than object 7, but by no more than maxEndSkew.
 const maxEndSkew = time.Minute
 
 // ForEachChange reads one node's log, and calls visit in write order for each item of the bucket.
-// It skips the segments that end at or before the time since, and avoids listing most older
-// objects. An item is valid only during the call. s must be the folder of a single cluster.
+// It skips the segments with End <= since, and avoids listing most older objects. An item is valid
+// only during the call to visit. s must be the folder of a single cluster.
 func ForEachChange(
 	ctx context.Context, s *store.Store, k archive.Key, node [16]byte, bucket uint64, since causal.HLC,
 	visit func(archive.Item) error,
@@ -41,8 +41,8 @@ func ForEachChange(
 	return nil
 }
 
-// visitChanges calls visit for the bucket's items in the log object o. It skips the segments that
-// end at or before since.
+// visitChanges calls visit for the bucket's items in the log object o. It skips the segments with
+// End <= since.
 func visitChanges(
 	ctx context.Context, o *archive.Object, bucket uint64, since causal.HLC, visit func(archive.Item) error,
 ) error {
@@ -93,10 +93,10 @@ func logsSince(ctx context.Context, s *store.Store, node [16]byte, since causal.
 	}
 }
 
-// searchLogStart returns a start position for Store.List in process, the folder of one server
-// process. All log objects that end after the time since sort after this position. It performs a
-// binary search on object numbers, because the process may have written far more objects than the
-// caller needs.
+// searchLogStart returns an object name from which Store.List can start without missing any log
+// object with End > since. The process argument is the folder that holds one server process's log.
+// That folder may hold far more objects than the caller needs, so the function runs a binary search
+// on the objects' sequence numbers.
 func searchLogStart(ctx context.Context, s *store.Store, process string, since causal.HLC) (string, error) {
 	since = archive.BoundaryBefore(since.Next().Time().Add(-maxEndSkew))
 	name := func(number int64) string { return fmt.Sprintf("%s%010d", process, number) }

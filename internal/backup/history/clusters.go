@@ -41,7 +41,7 @@ func nextFolder(ctx context.Context, s *store.Store, after string) (string, erro
 	return "", nil
 }
 
-// clusterFoldersFromVersions finds cluster folders by listing all object versions in a versioned
+// hiddenClusters finds cluster folders by listing all object versions in a versioned
 // store, including those of deleted objects.
 func hiddenClusters(ctx context.Context, s *store.Store) (folders []string, err error) {
 	for v, err := range s.Versions.List(ctx, "") {

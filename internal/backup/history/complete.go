@@ -23,7 +23,7 @@ const noFullBackupDescription = "the time is before the first full backup, or a 
 // IncompleteError reports that a restore needs parts of the archive that are missing or damaged.
 // It matches ErrNotRestorable.
 type IncompleteError struct {
-	At   causal.HLC
+	At   causal.HLC // requested restore time
 	Gaps []Gap
 }
 
@@ -39,9 +39,9 @@ func (e *IncompleteError) Error() string {
 // Unwrap returns ErrNotRestorable.
 func (e *IncompleteError) Unwrap() error { return ErrNotRestorable }
 
-// LastCompleteTime suggests an earlier restore time for the case that nodes' newest log objects are
-// missing (see Gap.AtLogTail). A restore to that time does not need those objects. ok is false if
-// there is no such time, or if another gap starts before that time.
+// LastCompleteTime suggests an earlier restore time when the newest log objects of some nodes are
+// missing (see Gap.AtLogTail). The suggested time is early enough not to need the missing objects.
+// ok is false if there is no such time, or if another kind of gap would still prevent the restore.
 func (e *IncompleteError) LastCompleteTime() (at causal.HLC, ok bool) {
 	at = e.At
 	for _, g := range e.Gaps {
@@ -64,13 +64,14 @@ func DescribeGaps(gaps []Gap) (lines []string) {
 	return lines
 }
 
-// PlanPartialCut is like PlanCut, but tolerates missing and damaged objects, which Cut.MissingParts
-// reports.
+// PlanPartialCut plans a best-effort restore of a bucket to the given time. Unlike PlanCut, it
+// succeeds even if needed objects are missing or damaged. Cut.MissingParts lists those objects.
 func (h *History) PlanPartialCut(ctx context.Context, b Bucket, at, logStart causal.HLC) (*Cut, error) {
 	return h.planCut(ctx, b, at, logStart, true)
 }
 
-// planCut implements PlanCut and PlanPartialCut.
+// planCut chooses the full backups from which to restore bucket b to the given time, and checks
+// that the log after them is complete. If partial is true, gaps in the archive are not an error.
 func (h *History) planCut(ctx context.Context, b Bucket, at, logStart causal.HLC, partial bool) (*Cut, error) {
 	if at > h.Frontier && (!partial || at > h.End()) {
 		text := fmt.Sprintf("%s has not been archived yet; the latest restorable time is %s",
@@ -98,7 +99,8 @@ func (h *History) planCut(ctx context.Context, b Bucket, at, logStart causal.HLC
 	return c, c.checkComplete()
 }
 
-// End returns the end of the newest log object, which can be later than h.Frontier.
+// End returns the end time of the newest log object of any node. Other nodes may not have archived
+// that far, so the result can be later than the latest restorable time, h.Frontier.
 func (h *History) End() causal.HLC {
 	if len(h.processEnds) == 0 {
 		return 0
@@ -106,8 +108,8 @@ func (h *History) End() causal.HLC {
 	return h.processEnds[len(h.processEnds)-1]
 }
 
-// checkComplete returns an *IncompleteError if the archive lacks parts that c needs, unless c came
-// from PlanPartialCut.
+// checkComplete returns an *IncompleteError if the archive lacks parts that this snapshot needs. It
+// always returns nil for a best-effort restore (see PlanPartialCut).
 func (c *Cut) checkComplete() error {
 	if gaps := c.MissingParts(); !c.allowGaps && len(gaps) > 0 {
 		return &IncompleteError{c.at, gaps}
@@ -155,15 +157,15 @@ func (c *Cut) MissingParts() (out []Gap) {
 	return out
 }
 
-// damageList collects the damaged objects that are found while a Cut is read.
+// damageList collects the damaged objects that are found while a bucket's snapshot (a Cut) is read.
 type damageList struct {
 	mu   sync.Mutex
 	errs []*archive.DamagedError
 }
 
-// recordIfDamaged records an *archive.DamagedError and returns nil, so that the read continues and
-// a single retry by ReadWithFallback can avoid all damaged objects. It returns any other error
-// unchanged.
+// recordIfDamaged records err and returns nil if err is an *archive.DamagedError. It returns any
+// other error unchanged. Continuing after damage lets one pass find all damaged objects, so that
+// Cut.ReadWithFallback can avoid them all in a single retry.
 func (d *damageList) recordIfDamaged(err error) error {
 	damaged, ok := errors.AsType[*archive.DamagedError](err)
 	if !ok {
@@ -252,10 +254,10 @@ func (c *Cut) Damaged() (out []error) {
 	return out
 }
 
-// useDamagedBackups falls back to damaged full backups for the token ranges (leaves; see
-// archive.NumLeaves) that have no intact one. Most blocks of a damaged backup may still be
-// readable. It does not raise watermarkByLeaf, so the restore still replays the whole log for these
-// ranges, which can supply items from the unreadable blocks.
+// useDamagedBackups assigns damaged full backups to the parts of the ring that have no intact
+// backup, because most blocks of a damaged backup may still be readable. The start of log replay
+// (b.watermarkByLeaf) stays unchanged. The restore therefore replays the whole log for those parts
+// of the ring, which can recover items that were in the unreadable blocks.
 func (b *backupSet) useDamagedBackups() {
 	for _, p := range b.damagedRanges {
 		b.ranges = append(b.ranges, p)

@@ -9,15 +9,16 @@ import (
 )
 
 // An archive that has been pruned, or that is the destination of a copy in progress, lacks parts of
-// the log. A restore could mistake the remaining objects for the complete log. Prune and copy
+// the log. A restore could mistake the remaining objects for the complete log. Both operations
 // therefore first write a coverage note, which lists the time ranges whose log is complete.
 
-// maxCoverageAttempts bounds the attempts of ReadCoverage, which starts over if a coverage note is
-// replaced between listing and reading it.
+// maxCoverageAttempts limits how often ReadCoverage tries to read the coverage notes. It must start
+// over whenever a note that it has listed is replaced before it can be read.
 const maxCoverageAttempts = 10
 
-// ReadCoverage returns the time ranges for which the archive has a cluster's complete log, which is
-// the intersection of the ranges in all coverage notes (see archive.CoveragePrefix).
+// ReadCoverage returns the time ranges for which the archive has a cluster's complete log. The
+// ranges are stored in small objects called coverage notes (see archive.CoveragePrefix). If there
+// are several notes, the result is their intersection.
 func ReadCoverage(ctx context.Context, s *store.Store, k archive.Key) (spans archive.Spans, err error) {
 	for range maxCoverageAttempts {
 		var listed bool
@@ -28,8 +29,8 @@ func ReadCoverage(ctx context.Context, s *store.Store, k archive.Key) (spans arc
 	return spans, err
 }
 
-// readCoverageOnce makes one attempt to read the coverage notes (see archive.CoveragePrefix).
-// listed is false if the listing failed.
+// readCoverageOnce makes one attempt to read the time ranges whose log is complete. The result
+// named listed is false if the error came from listing the store, and not from reading an object.
 func readCoverageOnce(
 	ctx context.Context, s *store.Store, k archive.Key,
 ) (spans archive.Spans, listed bool, err error) {

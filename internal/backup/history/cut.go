@@ -25,9 +25,9 @@ type Bucket struct {
 	ID uint64
 	// Created is the bucket's creation time. No version in the bucket is older.
 	Created causal.HLC
-	// RestoreStartedAt is set if the bucket was itself filled by a restore that started before the
-	// time being read. The log lacks restored items, so reading the bucket requires full backups
-	// from after RestoreStartedAt.
+	// RestoreStartedAt is the start time of an earlier restore that filled this bucket, or 0 if
+	// none had started by the time being read. Restored items are not written to the log, so they
+	// can be read only from full backups taken after RestoreStartedAt.
 	RestoreStartedAt causal.HLC
 	// SuccessorID, if not 0, is the ID that the bucket would get if it were dropped and created
 	// again under the same name. Reading the Cut fails if the log shows that such a bucket already
@@ -47,17 +47,19 @@ type Cut struct {
 	h      *History
 	bucket Bucket
 	// at is the time of the snapshot.
-	at                 causal.HLC
-	backups            *backupSet
-	minBackupWatermark causal.HLC // lowest low watermark of the full backups; log replay starts here
+	at      causal.HLC
+	backups *backupSet // full backups from which the restore starts
+	// minBackupWatermark is the time up to which all of the chosen full backups are complete. Log
+	// replay starts there.
+	minBackupWatermark causal.HLC
 	// logStart is when backups were enabled.
 	logStart causal.HLC
 	// lacksFullBackup is set if a required full backup is unavailable. One is required for the
 	// items that are not in the log: those written before logStart or by an earlier restore.
 	lacksFullBackup bool
-	allowGaps       bool // tolerate missing and damaged objects; see PlanPartialCut
-	logOnly         bool // the cut reads no full backups; see PlanLogOnlyCut
-	damage          damageList
+	allowGaps       bool       // tolerate missing and damaged objects; see PlanPartialCut
+	logOnly         bool       // the cut reads no full backups; see PlanLogOnlyCut
+	damage          damageList // damaged objects that ForEachItem has found
 	// hasLaterTransaction is set by ForEachItem if an item may include a transaction's write from
 	// after the snapshot time. See MayHaveLaterTransaction.
 	hasLaterTransaction bool
@@ -94,8 +96,8 @@ func (c *Cut) MayHaveLaterTransaction() bool { return c.hasLaterTransaction }
 
 // ForEachItem calls visit concurrently with the key (see archive.Item) and state of each archived
 // item. A key can occur several times, for example in a full backup and in the log, so the caller
-// combines its states with a Merger. A nonzero Floor (low watermark) marks a state that only
-// updates the TTL of existing versions (see causal.Version.Touched).
+// combines its states with a Merger. Some states only update the TTL of existing versions. They
+// have a nonzero State.Floor, so that the Merger can recognize them.
 //
 // If ForEachItem returns an error, the items are incomplete. ReadWithFallback recovers from damaged
 // objects.
@@ -142,8 +144,8 @@ func (c *Cut) read(ctx context.Context, visitBackup, visitLog func(key []byte, s
 	return c.finishRead()
 }
 
-// readLogObject calls visit with the versions in a log object. It skips changes after the snapshot
-// time, and changes at or below the low watermark of the item's full backup.
+// readLogObject calls visit with the item versions in a log object. It skips changes made after the
+// snapshot time, and changes that the item's full backup already includes.
 func (c *Cut) readLogObject(ctx context.Context, n archive.Name, visit func([]byte, causal.State) error) error {
 	b, at, watermarks := c.bucket, c.at, c.backups.watermarkByLeaf
 	log, o, err := c.h.openLog(ctx, n)
@@ -184,7 +186,8 @@ func (c *Cut) readLogObject(ctx context.Context, n archive.Name, visit func([]by
 	return ctx.Err()
 }
 
-// forEachState calls visit with the decoded items of a bucket in the blocks [first, end).
+// forEachState calls visit with the decoded items of a bucket in the blocks [first, end). The leaf
+// argument is the item's part of the ring: the top 16 bits of its ring token.
 func forEachState(
 	o *archive.Object, first, end int, b Bucket, visit func(leaf int, key []byte, s causal.State) error,
 ) error {
@@ -228,10 +231,9 @@ type backupSet struct {
 	damagedRanges []backupRange
 }
 
-// chooseFullBackups selects a full backup of the bucket for each leaf of the token space (see
-// archive.NumLeaves). It takes the newest backup that ends by the restore time and is not known to
-// be damaged. A leaf without such a backup is restored from the log alone, starting at the bucket's
-// creation.
+// chooseFullBackups selects a full backup of the bucket for each leaf (1/65,536 of the ring). It
+// takes the newest backup that ends by the restore time and is not known to be damaged. A leaf
+// without such a backup is restored from the log alone, starting at the bucket's creation.
 func (h *History) chooseFullBackups(ctx context.Context, b Bucket, at causal.HLC) (*backupSet, error) {
 	out := &backupSet{watermarkByLeaf: make([]causal.HLC, archive.NumLeaves)}
 	missing := archive.NumLeaves
@@ -293,8 +295,9 @@ func (h *History) usableRanges(
 	return out, nil
 }
 
-// assignLeaves makes r the source for each of its leaves (see archive.NumLeaves) that has no newer
-// backup, and returns the number of such leaves. r must be the last entry of b.ranges.
+// assignLeaves records that the backup range r supplies the data for its leaves (a leaf is 1/65,536
+// of the ring). It skips leaves that a newer backup already supplies, and returns the number that
+// it assigned. r must be the last entry of b.ranges.
 func (b *backupSet) assignLeaves(r archive.Range) (numAssigned int) {
 	for leaf := int(r.FirstLeaf); leaf <= int(r.LastLeaf); leaf++ {
 		if b.rangeByLeaf[leaf] == 0 {
@@ -305,13 +308,14 @@ func (b *backupSet) assignLeaves(r archive.Range) (numAssigned int) {
 	return numAssigned
 }
 
-// IsInexactAt reports whether the given time falls strictly inside a log segment. A restore to such
-// a time can return an older state of an item that changed both before and after it. If inexact is
-// true, until is the next time that may be exact.
+// IsInexactAt reports whether the given restore time falls strictly inside a log segment. A segment
+// stores only the last state of each item. If an item changed both before and after the restore
+// time within the segment, the restore misses the earlier change. If inexact is true, the first
+// result is the next time that may be exact.
 func (h *History) IsInexactAt(ctx context.Context, at causal.HLC) (until causal.HLC, inexact bool, err error) {
 	type nodeSegment struct {
 		node  [16]byte
-		slice archive.Segment
+		slice archive.Segment // a segment of that node's log
 	}
 	var segments []nodeSegment
 	nodeByProcess := make(map[uint64][16]byte)

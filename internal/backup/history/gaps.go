@@ -33,8 +33,8 @@ type Gap struct {
 	Span archive.Span
 	// AtLogTail is set if the gap is at the end of a node's log: no readable object follows it.
 	AtLogTail bool
-	// LogResumes is set if no object number is missing, and the log resumes at Span.End. Such a gap
-	// can also mean that backups were disabled until Span.End.
+	// LogResumes is set if the log skips a period of time but no sequence number, and continues at
+	// Span.End. Either objects were lost, or backups were disabled until Span.End.
 	LogResumes bool
 	// IsMetadata is set if the missing part is cluster metadata. Such a gap affects only restores
 	// to times within Span.
@@ -70,9 +70,9 @@ func (g Gap) Affects(replayFrom, at causal.HLC) bool {
 // nodeLog is the log of one node.
 type nodeLog struct {
 	node      [16]byte
-	names     []archive.Name // sorted by CompareLogs
-	processes []processRange
-	holes     []logHole
+	names     []archive.Name // the node's log objects, sorted by CompareLogs
+	processes []processRange // one entry per run of the node, ordered by the start of its log
+	holes     []logHole      // places where the objects skip a sequence number or a period
 }
 
 // processRange holds the indexes in nodeLog.names of the first and last log object that one server
@@ -140,6 +140,7 @@ func (l *nodeLog) lastBefore(t causal.HLC) int {
 	return sort.Search(len(l.names), func(i int) bool { return l.names[i].End >= t }) - 1
 }
 
+// start and end return the bounds of the time range that the node's log spans.
 func (l *nodeLog) start() causal.HLC { return l.names[l.processes[0].first].From }
 func (l *nodeLog) end() causal.HLC   { return l.names[len(l.names)-1].End }
 
@@ -245,8 +246,9 @@ func (h *History) maxReportedTimeWithin(node [16]byte, from, end causal.HLC) (hi
 	return highest
 }
 
-// peerReportGaps compares the start and end of a node's log with the progress that its peers
-// reported.
+// peerReportGaps detects objects that are missing from the start or end of a node's log. The peers'
+// log headers record how far the node had archived. A recorded time outside the node's remaining
+// log shows that objects were lost.
 func (h *History) peerReportGaps(l *nodeLog) (out []Gap) {
 	if l.names[l.processes[0].first].FirstNumber() == 1 && h.maxReportedTimeWithin(l.node, 0, l.start()) > 0 {
 		out = append(out, Gap{
@@ -306,8 +308,9 @@ func (h *History) lastReadable(l *nodeLog, i int) int {
 // are archived late, so they can be in one of the lost objects.
 func (h *History) completeUntil(l *nodeLog, i int) causal.HLC {
 	if i >= 0 && !h.completeLogSpans.Overlaps(archive.Span{From: l.names[i].End, End: l.names[i].End.Next()}) {
-		// The log after object i was deliberately pruned or not copied. Both operations keep any
-		// later object that holds writes from a retained period, so no earlier write is lost.
+		// The log after object i is absent on purpose: it was pruned, or left out of a copy.
+		// Pruning and copying keep every object that has writes from a retained period. The absent
+		// objects therefore hold no needed writes from before the end of object i.
 		return l.names[i].End
 	}
 	if i = h.lastReadable(l, i); i < 0 {
@@ -329,8 +332,8 @@ func (h *History) completeUntil(l *nodeLog, i int) causal.HLC {
 // joinPropagationDelay is how long it may take until all log headers list a new member.
 const joinPropagationDelay = 5 * time.Second
 
-// joinTimeLowerBound returns a time before which a node was not a member, according to the sampled
-// headers.
+// joinedAfter returns a lower bound on the time at which a node joined the cluster, judging by the
+// member lists in the log headers read so far.
 func (h *History) joinedAfter(node [16]byte) (after causal.HLC) {
 	firstListed := causal.MaxHLC
 	for n, header := range h.sampledHeaders {

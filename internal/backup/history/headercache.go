@@ -24,8 +24,8 @@ type headerCache struct {
 
 // byteRange identifies a read request.
 type byteRange struct {
-	name       string
-	from, size int64
+	name       string // object name
+	from, size int64  // offset and length in bytes
 }
 
 // recordingView returns a view of s that adds the result of each successful read to the cache.
@@ -70,6 +70,7 @@ func (h headerReplayer) Read(ctx context.Context, name string, from, size int64)
 	return h.Backend.Read(ctx, name, from, size)
 }
 
+// put caches b, unless the cache would then exceed maxHeaderCacheBytes.
 func (c *headerCache) put(r byteRange, b []byte) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -78,6 +79,7 @@ func (c *headerCache) put(r byteRange, b []byte) {
 	}
 }
 
+// take removes an entry from the cache and returns its bytes.
 func (c *headerCache) take(r byteRange) ([]byte, bool) {
 	c.mu.Lock()
 	defer c.mu.Unlock()

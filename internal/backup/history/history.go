@@ -29,27 +29,27 @@ type History struct {
 	// listedLogs holds all log objects. logs holds the subset that selectLogs has chosen for
 	// reading, without redundant objects. Both are sorted by CompareLogs.
 	listedLogs, logs []archive.Name
-	fullBackups      []archive.Name // sorted by CompareFullBackups
-	metadata         []archive.MetadataName
-	completeLogSpans archive.Spans // time ranges whose log is complete
+	fullBackups      []archive.Name         // sorted by CompareFullBackups
+	metadata         []archive.MetadataName // cluster metadata objects, oldest first
+	completeLogSpans archive.Spans          // time ranges whose log is complete
 
 	nodeLogs    []nodeLog    // the log objects in logs, grouped by node
 	processEnds []causal.HLC // end time of each server process's log, in ascending order
 	downtimes   []downtime   // periods before restarts in which a node seems to have uploaded nothing
-	// sampledHeaders holds the headers that sampleHeaders has read, each with only its first
-	// segments (see openingSegments).
+	// sampledHeaders holds the log headers that were read to check the archive for gaps. Each
+	// header's Segments list is cut down to its first entries (see openingSegments).
 	sampledHeaders map[archive.Name]*archive.LogHeader
 	headerCache    *headerCache
 	evidence       *headerEvidence // facts from log headers that reveal missing objects
 	// damaged holds the read error of each object that is corrupt, or is a log object that was
 	// deleted after the archive was listed.
 	damaged map[archive.Name]error
-	// logsAfterListing holds the log objects that the first listing of the archive missed because
+	// lateObjects holds the log objects that the first listing of the archive missed because
 	// they were written later. See relistLaggingLogs.
 	lateObjects map[archive.Name]bool
-	// coverageGaps is empty unless a coverage note is damaged. These notes record which parts of
-	// the log are complete (see archive.CoveragePrefix), so damage results in one gap that spans
-	// all time.
+	// coverageGaps is normally empty. If an object that records which parts of the log are complete
+	// is damaged (see archive.CoveragePrefix), no part of the log can be trusted. coverageGaps then
+	// holds one gap that spans all time.
 	coverageGaps []Gap
 
 	// Frontier is the last segment boundary up to which the nodes had archived all acknowledged
@@ -92,9 +92,9 @@ func (h *History) readCoverage(ctx context.Context) (archive.Spans, error) {
 	return archive.AllTime, nil
 }
 
-// FromListing is like Read, but reuses the caller's listing. names holds the log objects and full
-// backups, retained holds the time ranges whose log is complete, and damaged holds any objects that
-// are already known to be damaged.
+// FromListing builds a History from objects that the caller has already listed. The arguments are
+// the names of the log objects and full backups, the time ranges whose log is complete, and any
+// objects that are already known to be damaged.
 func FromListing(
 	ctx context.Context, s *store.Store, k archive.Key, names []archive.Name, retained archive.Spans,
 	damaged ...*archive.DamagedError,
@@ -174,7 +174,8 @@ func (h *History) openLog(ctx context.Context, n archive.Name) (archive.LogHeade
 	return h.openLogFrom(ctx, h.headerCache.replayingView(h.store), n)
 }
 
-// openLogFrom opens a log object in s and passes its header to ObserveHeader.
+// openLogFrom opens a log object in s. It also records the object's header as evidence for
+// detecting missing objects (see ObserveHeader).
 func (h *History) openLogFrom(
 	ctx context.Context, s *store.Store, n archive.Name,
 ) (l archive.LogHeader, o *archive.Object, err error) {

@@ -15,12 +15,13 @@ import (
 // already purged, so merging the touch as a version could resurrect the item. The Merger therefore
 // applies touches only to versions that exist in the merged state.
 type Merger struct {
-	state   causal.State
+	state   causal.State     // merge of the states added so far, except TTL updates
 	touches []causal.Version // TTL updates, which Take applies to state
 }
 
 // Add merges a partial state. The Merger retains references to its values.
 func (j *Merger) Add(p causal.Policy, part causal.State) {
+	// Cut.ForEachItem sets Floor only on states that are TTL updates.
 	if part.Floor != 0 {
 		j.touches = append(j.touches, part.Versions...)
 		return

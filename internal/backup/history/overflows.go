@@ -37,10 +37,10 @@ func (c *headerEvidence) overflowGaps() (out []Gap) {
 	return out
 }
 
-// mayHoldOverflow reports, from object names alone, whether the log object at index i may record a
-// period in which the node's spool was full (see archive.OverflowProcess). The uploading node makes
-// such an object recognizable: it is the first of its server process, or its start time differs
-// from the previous object's end time.
+// mayHoldOverflow reports whether the log object l.names[i] may record a period in which the node's
+// upload queue was full (see archive.OverflowProcess). It needs only object names. Nodes ensure
+// that such an object either is the first of its server process, or does not start at the previous
+// object's end time.
 func (l *nodeLog) mayHoldOverflow(i int) bool {
 	return i == 0 || l.names[i].Process != l.names[i-1].Process || l.names[i].From != l.names[i-1].End
 }

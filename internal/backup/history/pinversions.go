@@ -29,9 +29,9 @@ func PinVersions(s *store.Store, versions []store.Version) *store.Store {
 // current version.
 type pinnedView struct {
 	store.Backend
-	versions store.Versions
-	pinned   map[string]store.Version
-	names    []string // sorted keys of pinned
+	versions store.Versions           // reads specific versions from the underlying store
+	pinned   map[string]store.Version // version to serve, keyed by object name
+	names    []string                 // sorted keys of pinned
 }
 
 func (r pinnedView) Read(ctx context.Context, name string, from, size int64) (io.ReadCloser, error) {

@@ -31,13 +31,13 @@ const rejectionLookahead = causal.RetryWindow + 5*time.Second
 // rejectionFilter removes from a Cut the Paxos proposals that were rejected after the Cut's time.
 type rejectionFilter struct {
 	mu    sync.Mutex
-	items map[string]*contestedItem // by item key
+	items map[string]*contestedItem // items that have rejected writes, keyed by archive.Item.Key
 }
 
-// itemRejections tracks a linearizable item with writes that were requested before the restore
-// time, and that the log after that time lists as rejected.
+// contestedItem tracks a linearizable item that has writes which were requested before the restore
+// time, but which the later log lists as rejected.
 type contestedItem struct {
-	// rejectionBallots maps the request ID of each rejected write to the highest Paxos ballot of an
+	// refusedBallots maps the request ID of each rejected write to the highest Paxos ballot of an
 	// item state that lists the write as rejected.
 	refusedBallots map[causal.RequestID]causal.Ballot
 	// firstRejectingState is the item's oldest state after the restore time that lists one of these
@@ -87,6 +87,8 @@ func (c *Cut) findRejections(ctx context.Context) (*rejectionFilter, error) {
 	return r, group.Wait()
 }
 
+// readRejections adds to r the rejected writes that the log object n records. It reads only the
+// segments that overlap the time range (c.at, horizon].
 func (c *Cut) readRejections(ctx context.Context, n archive.Name, horizon causal.HLC, r *rejectionFilter) error {
 	log, o, err := c.h.openLog(ctx, n)
 	if err != nil {
@@ -139,7 +141,8 @@ func (r *rejectionFilter) add(key []byte, s causal.State, at causal.HLC) {
 	}
 }
 
-// filter wraps visit to drop rejected proposals. The result is safe for concurrent use if visit is.
+// filter wraps visit to drop rejected Paxos proposals. inFullBackup specifies whether the states
+// come from full backups or from the log. The result is safe for concurrent use if visit is.
 func (r *rejectionFilter) filter(
 	inFullBackup bool, visit func([]byte, causal.State) error,
 ) func([]byte, causal.State) error {
@@ -184,10 +187,10 @@ func (r *rejectionFilter) emitReplacements(visit func([]byte, causal.State) erro
 	return nil
 }
 
-// mayEmitLaterTransaction reports whether emitReplacements may add a transaction's write from after
-// the restore time to the snapshot. That is the case if a replacement state is newer than the
-// restore time and a transaction wrote it. It is also the case if such a state overwrote writes
-// that the rejected proposal's causal history lacks, because a transaction may have made those.
+// mayEmitLaterTransaction reports whether the snapshot may include a transaction's write from after
+// the restore time. The risk arises when emitReplacements substitutes a later state for a rejected
+// proposal. A transaction may have written the later state itself. Or the later state may have
+// overwritten writes made since the proposal, any of which could belong to a transaction.
 func (r *rejectionFilter) mayEmitLaterTransaction(at causal.HLC) bool {
 	for _, item := range r.items {
 		later := item.firstRejectingState

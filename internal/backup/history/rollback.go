@@ -43,7 +43,7 @@ const maxRestartOverlap = 3 * time.Second
 // that are still in the archive.
 type downtime struct {
 	archive.Span
-	log *nodeLog
+	log *nodeLog // log of the node that seems to have been down
 	// prevIndex is the index in log.names of the last object from before the restart, or -1.
 	prevIndex int
 	// nextProcess is the ID of the server process that started after the downtime. Its first log
@@ -52,9 +52,11 @@ type downtime struct {
 }
 
 // contradictedBy reports whether a peer's log header shows that the node uploaded during the
-// supposed downtime. reported is the node's upload progress in that header, and headerEnd is the
-// end time of the peer's object. Headers from the period's last second or later are ignored,
-// because they can record the start time of a process that crashed before its first upload.
+// supposed downtime d. The arguments are the time up to which the node had uploaded according to
+// the header, and the end time of the peer's log object.
+//
+// Headers from the last second of d or later are ignored. The time in such a header may be only the
+// start time of a process that crashed before its first upload.
 func (d downtime) contradictedBy(reported, headerEnd causal.HLC) bool {
 	return d.From < reported && reported < d.End && headerEnd < d.End.Boundary()
 }
@@ -192,10 +194,10 @@ func (h *History) objectsWithin(node [16]byte, period archive.Span) []archive.Na
 	})
 }
 
-// searchLastReport looks for a peer's last report on the node that was down during d. That report
-// shows how far the node had uploaded. The function runs a binary search over names, the peer's log
-// objects. If it needs a header that has not been read yet, it requests the header through probe
-// and returns.
+// searchLastReport finds out how far a node had uploaded before it went down (see downtime). It
+// runs a binary search over one peer's log objects for the last header that reports the node's
+// progress. When it reaches a header that has not been read, it requests the header by calling
+// probe, and returns. There is no result: reading a header adds its contents to h.evidence.
 func (h *History) searchLastReport(d downtime, names []archive.Name, probe func(archive.Name)) {
 	highest := causal.HLC(0)
 	for len(names) > 0 {
@@ -231,7 +233,8 @@ func (h *History) rollbackGaps() (out []Gap) {
 					d.log.node, last.Process, last.Number)
 			}
 			span := archive.Span{From: min(h.completeUntil(d.log, d.prevIndex), d.From), End: d.End}
-			// Add the safety margin, unless the objects are missing only because they were pruned.
+			// The old process's last writes can have timestamps slightly after d.End, so extend the
+			// gap. Do not extend it if the objects are missing only because they were pruned.
 			if h.completeLogSpans.Overlaps(d.Span) {
 				span.End = archive.BoundaryBefore(d.End.Next().Time().Add(maxRestartOverlap))
 			}

@@ -20,7 +20,8 @@ const (
 	// maxSampledPeers is the number of nodes whose headers are sampled around each point in time
 	// that is checked for gaps.
 	maxSampledPeers = 5
-	// maxSampledMetadata is the number of recent metadata changes for which headers are sampled.
+	// maxSampledMetadata is how many of the latest cluster metadata changes are checked for nodes
+	// that joined or left. Each check reads a few log headers from the time of the change.
 	maxSampledMetadata = 64
 	// maxConcurrentHeaderReads is the number of headers that are read concurrently.
 	maxConcurrentHeaderReads = 32
@@ -33,15 +34,16 @@ type headerEvidence struct {
 	// archivedTimes holds, for each node, every ArchivedUntil value that its peers' log headers
 	// report for it.
 	archivedTimes map[[16]byte]map[causal.HLC]struct{}
-	// uploadTimes is like archivedTimes, but omits reports from older releases, which do not prove
-	// that the node uploaded anything (see rollback.go). Each time maps to the end time of the
-	// earliest peer object that reports it.
+	// uploadTimes[node][t] exists if a peer's log header proves that the node had uploaded its log
+	// up to time t. The value is the end time of the earliest object with such a header. Headers
+	// from older releases prove no upload, so they are left out (see rollback.go).
 	uploadTimes map[[16]byte]map[causal.HLC]causal.HLC
 	// firstListedAt maps a node to the end time of the earliest log object in which a peer reports
 	// that node's progress.
 	firstListedAt map[[16]byte]causal.HLC
-	// metadataFirstSeen maps the fingerprint of each cluster metadata version that a log header
-	// refers to, to the earliest time that any header gives for that version.
+	// metadataFirstSeen has an entry for each version of the cluster metadata that a log header
+	// refers to. The key is the version's fingerprint, and the value is the earliest
+	// LogHeader.Metadata.At seen for it.
 	metadataFirstSeen map[uint64]causal.HLC
 	// overflows holds the periods in which a node's upload queue was full.
 	overflows map[overflow]struct{}
@@ -81,9 +83,9 @@ func (h *History) ObserveHeader(n archive.Name, header archive.LogHeader) {
 	}
 }
 
-// sampleHeaders reads the sample of log headers that Gaps needs, and computes the frontier. The
-// size of the sample depends on the number of holes, restarts and membership changes, and only
-// logarithmically on the number of objects.
+// sampleHeaders reads just enough log headers to detect missing objects (see Gaps), and computes
+// the latest restorable time, h.Frontier. The number of headers depends on the number of restarts,
+// membership changes and breaks in the log, and only logarithmically on the number of objects.
 func (h *History) sampleHeaders(ctx context.Context) error {
 	h.selectLogs()
 	for relisted := false; ; {
@@ -105,9 +107,10 @@ func (h *History) sampleHeaders(ctx context.Context) error {
 	}
 }
 
-// selectLogs selects the log objects to read. It prefers a pack (a merge of consecutive log
-// objects) to the originals, unless the pack is damaged. A damaged pack stays selected, and becomes
-// a gap, unless all of its originals exist.
+// selectLogs chooses the log objects to read (h.logs) and groups them by node. It prefers a pack (a
+// merge of consecutive log objects) to the original objects. If a pack is damaged, it uses the
+// originals. If some of the originals are gone too, it also keeps the damaged pack, so that Gaps
+// reports the loss.
 func (h *History) selectLogs() {
 	names := h.listedLogs
 	var damagedPacks []archive.Name
@@ -144,7 +147,7 @@ func irreplaceablePacks(packs, logs []archive.Name) []archive.Name {
 	if len(packs) == 0 {
 		return nil
 	}
-	type object struct{ process, number uint64 }
+	type object struct{ process, number uint64 } // a log object's Name.Process and sequence number
 	// A log object covers a range of sequence numbers (several if it is merged). last maps the
 	// start of each range to its end.
 	last := make(map[object]uint64, len(logs))
@@ -264,7 +267,8 @@ func (h *History) readSample(ctx context.Context, names []archive.Name) error {
 	return nil
 }
 
-// findFrontier computes h.Frontier from the last readable header of each node.
+// findFrontier computes h.Frontier, the time up to which all nodes had archived their writes, from
+// the last readable log header of each node.
 func (h *History) findFrontier() {
 	last := make(map[[16]byte]archive.LogHeader)
 	for i := range h.nodeLogs {
@@ -308,8 +312,9 @@ func (h *History) relistLaggingLogs(ctx context.Context) error {
 	return nil
 }
 
-// listNewLogs lists folder again, adds the objects that extend the log l to h.logsAfterListing, and
-// returns the end time of the newest one.
+// listLateObjects lists a node's folder again to find log objects that were written after the first
+// listing. It adds the objects that follow the end of l to h.lateObjects, and returns the end time
+// of the newest one.
 func (h *History) listLateObjects(ctx context.Context, l *nodeLog, folder, after string) (end causal.HLC, err error) {
 	for entry, err := range h.store.List(ctx, folder, after) {
 		if err != nil {

@@ -46,6 +46,7 @@ type shadowFinder struct {
 	pack     archive.Name // most recently listed pack (merged log object)
 }
 
+// add processes the next listed version, and records whether its object was overwritten or deleted.
 func (f *shadowFinder) add(v store.Version) {
 	if v.Name == f.prevName {
 		f.Overwritten[v.Name] = true
