@@ -86,6 +86,8 @@ func (o *Object) loadIndex() (bucketIndex, error) {
 	return *o.index.decodedIndex.Load(), nil
 }
 
+// readIndex fetches, decrypts and decodes the bucket index. It returns nil if the index is
+// unusable.
 func (o *Object) readIndex() (bucketIndex, error) {
 	from, end := o.offsets[numIndexBlocks-1], o.offsets[numIndexBlocks]
 	numPrefetched := int64(len(o.index.prefetched))

@@ -23,6 +23,7 @@ func (d *decoder) fail(format string, args ...any) {
 	d.b = nil
 }
 
+// take consumes and returns the next n bytes, without copying them.
 func (d *decoder) take(n int) []byte {
 	if n > len(d.b) {
 		d.fail("unexpected end of data: %d bytes are missing", n-len(d.b))
@@ -62,6 +63,7 @@ func (d *decoder) uvarint(maxValue uint64) uint64 {
 // the remaining input is too short for such a list.
 func (d *decoder) listLen(minSize int) int { return int(d.uvarint(uint64(len(d.b) / minSize))) }
 
+// bytes reads a byte string that is prefixed with its length as a varint.
 func (d *decoder) bytes() []byte { return d.take(int(d.uvarint(math.MaxInt32))) }
 
 // blockSizes decodes the number of blocks and the size in bytes of each, as written by AppendSizes.

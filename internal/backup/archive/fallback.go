@@ -2,11 +2,11 @@ package archive
 
 import "sync"
 
-// SetFallbackVersions is for stores that keep several versions of an object, such as versioned S3
-// buckets. If a block is damaged, o reads it from one of the versions instead. The callback
-// versions is called at most once, and only if a block is damaged. A block decrypts only if it was
-// written with this object's header, so versions with other content are never mixed in.
-// SetFallbackVersions must be called before the object's blocks are read.
+// SetFallbackVersions lets o read a damaged block from another stored version of the object, as
+// kept by versioned S3 buckets. The callback lists those versions. It is called at most once, and
+// only if a block is damaged. A block decrypts only if it was written with this object's header, so
+// versions with other content are never mixed in. SetFallbackVersions must be called before the
+// object's blocks are read.
 func (o *Object) SetFallbackVersions(versions func() ([]ReadFunc, error)) {
 	o.fallbackVersions = sync.OnceValues(versions)
 }

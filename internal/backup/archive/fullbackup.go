@@ -23,7 +23,7 @@ type Range struct {
 	// End is an upper bound on the timestamps of the versions in the range. It is a segment
 	// boundary (the last HLC timestamp of a second).
 	End       causal.HLC
-	NumBlocks int
+	NumBlocks int // number of consecutive blocks in the object that belong to this range
 }
 
 // FullBackupHeader is the header payload of a full backup object, which is a snapshot of one or
@@ -33,7 +33,7 @@ type Range struct {
 type FullBackupHeader struct {
 	// Buckets holds the IDs of the buckets that the backup covers, including empty ones.
 	Buckets []uint64
-	Ranges  []Range
+	Ranges  []Range // token ranges, in the order in which their blocks are stored
 }
 
 // Append appends the encoded header to dst.

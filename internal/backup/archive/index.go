@@ -22,11 +22,11 @@ import (
 // if the run has several blocks. "skipped blocks" is the gap before the run. At least one block
 // separates any two runs, so the gap between runs is stored minus one.
 const (
-	numIndexBlocks = 2
+	numIndexBlocks = 2 // the empty marker block and the block that holds the index
 	// indexMagic is a zstd magic number that marks a skippable frame, which decompressors ignore.
 	// Like the frame's length, it is stored little-endian.
 	indexMagic   = 0x184D2A5B
-	indexVersion = 1
+	indexVersion = 1 // format version of the bucket index
 	// fingerprintBits is the size of the hash of a bucket ID in the index. Buckets whose
 	// fingerprints collide share an entry, so their readers read more but miss nothing.
 	fingerprintBits = 20
@@ -40,10 +40,12 @@ const (
 // and not adjacent. Block 0 is the first block after the index.
 type bucketIndex map[uint32][]indexRange
 
+// bucketFingerprint hashes a bucket ID to the short key under which a bucketIndex lists the bucket.
 func bucketFingerprint(bucket uint64) uint32 {
 	return uint32(bucket * 0x9E3779B97F4A7C15 >> (64 - fingerprintBits))
 }
 
+// newIndex builds an object's bucket index. contents[i] lists the buckets in block i.
 func newIndex(contents []BlockContent) bucketIndex {
 	x := make(bucketIndex)
 	for block, c := range contents {
@@ -59,9 +61,9 @@ func newIndex(contents []BlockContent) bucketIndex {
 	return x
 }
 
-// coalesceBlockRuns joins one bucket's runs of consecutive blocks across the smallest gaps, so that
-// a reader needs fewer requests. The reader then also downloads the gaps, so its total is limited
-// to 1.25 times the size of the original runs or 1/NumLanes of the object, whichever is larger.
+// coalesceBlockRuns joins nearby ranges of one bucket's blocks, smallest gap first, so that a
+// reader needs fewer requests. The cost is that the reader also downloads the gaps. Joining stops
+// before the download exceeds both 1.25 times its original size and 5% (1/NumLanes) of the object.
 // offsets holds the byte offset of each block, followed by the end of the last block.
 func coalesceBlockRuns(runs []indexRange, offsets []int) []indexRange {
 	bucketBytes := 0
@@ -96,9 +98,9 @@ func coalesceBlockRuns(runs []indexRange, offsets []int) []indexRange {
 // ObjectBody is the unencrypted blocks of an object. Sizes and BlockContents have an entry for each
 // block.
 type ObjectBody struct {
-	Sizes         []int
+	Sizes         []int // compressed sizes in bytes
 	BlockContents []BlockContent
-	Blocks        io.ReaderAt
+	Blocks        io.ReaderAt // the compressed blocks, concatenated
 }
 
 // EncodeIndexedLog returns the header, block sizes and blocks of a log object with a bucket index.

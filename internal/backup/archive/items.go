@@ -17,7 +17,7 @@ const BlockSize = 1 << 20
 //
 //	item = bucket id(8) length(varint) key length(varint) state
 type Item struct {
-	Bucket     uint64
+	Bucket     uint64 // bucket ID
 	Key, State []byte
 }
 
@@ -58,6 +58,7 @@ func (u *Unpacker) Items(packed []byte) iter.Seq2[Item, error] {
 	}
 }
 
+// unpack decompresses a block into u.decompressed.
 func (u *Unpacker) unpack(packed []byte) (err error) {
 	if u.zstd == nil {
 		u.zstd, err = zstd.NewReader(nil, zstd.WithDecoderConcurrency(1), zstd.WithDecoderMaxMemory(maxBlockSize))

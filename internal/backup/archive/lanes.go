@@ -19,19 +19,20 @@ const weightDecayPerBatch = 1 - 1.0/256
 // carry similar amounts of data. A bucket rarely changes its lane, which lets a pack (a merged log
 // object) store all of the bucket's blocks next to each other.
 type laneBalancer struct {
-	buckets map[uint64]*laneAssignment
+	buckets map[uint64]*laneAssignment // keyed by bucket ID
 	// laneWeights[i] is the total recent data volume of the buckets in lane i.
 	laneWeights [NumLanes]float64
 }
 
 // laneAssignment holds one bucket's lane (see NumLanes) and recent data volume.
 type laneAssignment struct {
-	lane   int
+	lane   int     // index of the group of buckets with which this bucket shares blocks
 	weight float64 // exponentially decaying sum of the bucket's bytes
 }
 
-// recordBatchSizes records the bytes of each bucket in a batch. A new bucket joins the lane (group
-// of buckets) with the least data, and a bucket that has been idle for long is forgotten.
+// recordBatchSizes updates each bucket's recent data volume. sizes maps a bucket ID to its bytes in
+// the batch of items being written. A new bucket joins the lane (group of buckets that share
+// blocks) with the least data. A bucket that has been idle for a long time is forgotten.
 func (b *laneBalancer) recordBatchSizes(sizes map[uint64]int) {
 	if b.buckets == nil {
 		b.buckets = make(map[uint64]*laneAssignment)

@@ -6,9 +6,10 @@ import (
 	"github.com/starling-db/starling/causal"
 )
 
-// NumSections is the length of Segment.BlockCounts. The format lets a log segment group its blocks
-// into sections, one for each sixteenth of the ring, as archives from older releases do. A Packer
-// counts all blocks in section 0, and readers use only the sum of the counts.
+// NumSections is the number of block counters in an encoded log segment (Segment.BlockCounts).
+// Older releases grouped a segment's blocks into sections, one per sixteenth of the ring, and
+// counted each section separately. This release counts all blocks in section 0. Readers use only
+// the sum of the counters, so they handle both forms.
 const NumSections = 16
 
 // SectionOf returns the section (sixteenth of the ring) that an Item.Key belongs to. It is the top
@@ -32,8 +33,8 @@ func SectionOf(key []byte) int {
 // earlier second.
 type Segment struct {
 	From, End causal.HLC
-	// Process identifies the server process (one run of a node) that made the changes. It differs
-	// from the object's writer if that process exited before archiving them.
+	// Process identifies the server process (one run of a node) that made the changes. If it exited
+	// before archiving them, a different process uploads the segment.
 	Process uint64
 	// BlockCounts holds the segment's number of blocks, split into NumSections counters for
 	// compatibility with older releases. Only the sum matters.
@@ -58,9 +59,9 @@ type LogHeader struct {
 	// MembersTruncated is set if Members lists only some of the members, because there are too
 	// many.
 	MembersTruncated bool
-	// Metadata identifies the latest archived cluster metadata, as known to the node that wrote
-	// this header. Only the fingerprint identifies the metadata object: Metadata.At is when the
-	// node learned of the upload. Metadata is zero if unknown.
+	// Metadata identifies the latest archived cluster metadata that the header's writer knew of, or
+	// is zero. Look the object up by Metadata.Fingerprint alone. Metadata.At is when the writer
+	// learned of the upload, which can differ from the time in the object's name.
 	Metadata MetadataName
 	Segments []Segment
 }
@@ -185,7 +186,8 @@ func (o *Object) checkDecodedHeader(d *decoder, blocks int) error {
 	return nil
 }
 
-// DecodeSegment decodes the output of Segment.Append followed by that of AppendSizes.
+// DecodeSegment decodes a segment descriptor followed by the sizes of its blocks, as written by
+// Segment.Append and AppendSizes.
 func DecodeSegment(b []byte) (Segment, []int, error) {
 	d := decoder{b: b}
 	s := d.segment(maxHeaderSize)
@@ -200,6 +202,7 @@ func DecodeSegment(b []byte) (Segment, []int, error) {
 	return s, sizes, d.err
 }
 
+// segment decodes a segment descriptor. It fails if a block count exceeds maxBlocks.
 func (d *decoder) segment(maxBlocks int) (s Segment) {
 	s.From, s.End, s.Process = causal.HLC(d.uint64()), causal.HLC(d.uint64()), d.uint64()
 	for i := range s.BlockCounts {

@@ -26,7 +26,7 @@ const (
 // can have gaps.
 type Name struct {
 	Kind Kind
-	Node [16]byte
+	Node [16]byte // ID of the node that wrote the object
 	// Process identifies one run of the node's server. Number is the object's sequence number
 	// within that run.
 	Process, Number uint64
@@ -55,6 +55,7 @@ func (n Name) String() string {
 // Number only for a pack, which merges consecutive log objects.
 func (n Name) FirstNumber() uint64 { return n.Number - n.NumEarlierMerged }
 
+// formatNameTime formats a segment boundary for an object name, rounded up to the whole second.
 func formatNameTime(boundary causal.HLC) string { return boundary.Next().Time().Format(nameTimeLayout) }
 
 // ParseName is the inverse of String. ok is false for any text that String does not produce.
@@ -94,6 +95,7 @@ func ParseName(name string) (n Name, ok bool) {
 // form.
 type nameParser struct{ failed bool }
 
+// require marks the name as invalid if ok is false.
 func (p *nameParser) require(ok bool) { p.failed = p.failed || !ok }
 
 // hex fills dst from lower-case hexadecimal text.
@@ -125,8 +127,8 @@ func (p *nameParser) parseSegmentBoundary(text string) causal.HLC {
 	return BoundaryBefore(t)
 }
 
-// BoundaryBefore returns the last segment boundary that precedes t. A restore to
-// BoundaryBefore(12:03:06) includes every write from before the start of that second.
+// BoundaryBefore returns the last segment boundary (the final HLC timestamp of a second) before t.
+// A restore to BoundaryBefore(12:03:06) includes every write from before the start of that second.
 func BoundaryBefore(t time.Time) causal.HLC { return causal.NewHLC(t.UnixMilli(), 0).Boundary() }
 
 // MetadataName is the name of an object that holds a snapshot of the cluster metadata.

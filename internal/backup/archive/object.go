@@ -21,7 +21,7 @@ import (
 const (
 	formatVersion    = 1
 	saltSize         = 16
-	headerPrefixSize = 1 + saltSize + 4
+	headerPrefixSize = 1 + saltSize + 4 // bytes of the format, salt and length fields
 	authTagSize      = 16
 	// maxHeaderSize bounds how much of a damaged object is read. The header for ten minutes of log
 	// takes about 100 KiB.
@@ -106,7 +106,7 @@ type encryptingReader struct {
 	cipher    cipher.AEAD
 	numSealed int    // number of blocks encrypted so far
 	unread    []byte // unread part of the header or the current block
-	buf       []byte
+	buf       []byte // reused to read and encrypt each block
 }
 
 // Read implements io.Reader.
@@ -143,7 +143,7 @@ type Object struct {
 	cipher  cipher.AEAD
 	offsets []int64 // byte offset of each block, followed by the end of the last block
 	read    ReadFunc
-	index   indexCache
+	index   indexCache // records which blocks hold each bucket's items; loaded on first use
 	// fallbackVersions, if not nil, returns the other stored versions of the object, from which
 	// damaged blocks are read.
 	fallbackVersions func() ([]ReadFunc, error)
@@ -208,6 +208,8 @@ func readRange(read ReadFunc, from, size int64) ([]byte, error) {
 	return b, errors.Join(err, r.Close())
 }
 
+// open authenticates the header returned by readHeader, and sets o's cipher, block offsets and
+// payload from it.
 func (o *Object) open(k Key, sealed []byte) (err error) {
 	header, tag := sealed[:len(sealed)-authTagSize], sealed[len(sealed)-authTagSize:]
 	if o.cipher, err = k.cipher(o.Name, header); err != nil {

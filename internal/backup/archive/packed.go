@@ -39,12 +39,12 @@ type packIndex []packEntry
 
 // packEntry describes one pack (merged log object) by the sequence numbers of the objects in it.
 type packEntry struct {
-	firstNumber   uint64
+	firstNumber   uint64 // sequence number of the first log object in this pack
 	maxLastNumber uint64 // the highest object number in this pack or in any earlier entry
 }
 
-// maxNumberInPacksStartingBy returns the highest object number in the packs that start at or before
-// first, or 0.
+// maxNumberInPacksStartingBy considers the packs with firstNumber <= first, and returns the highest
+// log object number that any of them contains. It returns 0 if there is no such pack.
 func (x packIndex) maxNumberInPacksStartingBy(first uint64) uint64 {
 	i := sort.Search(len(x), func(i int) bool { return x[i].firstNumber > first })
 	if i == 0 {

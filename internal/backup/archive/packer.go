@@ -14,7 +14,8 @@ const batchSizeBytes = 4 * BlockSize
 
 // BlockContent describes the items in a block.
 type BlockContent struct {
-	// Lane is the index of the group of buckets to which the block belongs. See NumLanes.
+	// Lane identifies the group of buckets whose items may share this block. It is in [0,
+	// NumLanes).
 	Lane    int
 	Buckets []uint64 // bucket IDs, ascending
 }
@@ -32,17 +33,17 @@ type Packer struct {
 
 	out      io.Writer
 	zstd     *zstd.Encoder
-	balancer laneBalancer
+	balancer laneBalancer // decides which buckets share blocks
 	// lanesPinned is set from the first flush until End. While it is set, the balancer does not
 	// move buckets between lanes (groups of buckets that share blocks).
 	lanesPinned bool
 
 	batch                         []byte                  // encoded items that are not yet in a block
 	itemRangesByBucket            map[uint64][]indexRange // byte range of each item in batch, by bucket ID
-	uncompressedBlock, compressed []byte
+	uncompressedBlock, compressed []byte                  // reused buffers for the block being written
 }
 
-// indexRange is the half-open interval [first, end).
+// indexRange is a half-open interval [first, end) of block indexes or byte offsets.
 type indexRange struct{ first, end int }
 
 // Begin starts a new sequence of blocks that is written to out.
@@ -137,6 +138,7 @@ func (p *Packer) writeLane(lane int, buckets []uint64) error {
 	return p.writeBlock(BlockContent{lane, buckets[first:]})
 }
 
+// writeBlock compresses, writes and then empties p.uncompressedBlock, whose items c describes.
 func (p *Packer) writeBlock(c BlockContent) error {
 	p.compressed, p.uncompressedBlock = p.zstd.EncodeAll(p.uncompressedBlock, p.compressed[:0]), p.uncompressedBlock[:0]
 	p.BlockCounts[0]++

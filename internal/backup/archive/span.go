@@ -8,7 +8,8 @@ import (
 	"github.com/starling-db/starling/causal"
 )
 
-// Span is the half-open time range (From, End]. Both ends are segment boundaries.
+// Span is the half-open time range (From, End]. Both ends are segment boundaries, which are the
+// last HLC timestamps of their seconds.
 type Span struct{ From, End causal.HLC }
 
 // Spans is a set of times, represented as sorted spans that neither overlap nor adjoin.
@@ -92,6 +93,7 @@ func (s Spans) append(dst []byte) []byte {
 	return dst
 }
 
+// spans decodes a sorted list of time ranges, as written by Spans.append.
 func (d *decoder) spans() (out Spans) {
 	prevEnd := causal.HLC(0)
 	for i := range d.listLen(8 + 8) {

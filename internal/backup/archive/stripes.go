@@ -75,9 +75,10 @@ func ArrangeInStripes(segments []SegmentBlocks) (pieces []StripePiece) {
 	return pieces
 }
 
-// movesToEarlierStripe reports whether s assigns any bucket to an earlier stripe (part of the
-// object) than the bucket's entry in current. The bucket's new blocks would then be stored before
-// its older blocks. stripeOf is the result of chooseStripes.
+// movesToEarlierStripe reports whether adding segment s would store a bucket's new blocks before
+// its older ones. That happens if the bucket has moved to an earlier stripe (contiguous part of the
+// object). stripeOf maps each lane (group of buckets) to its stripe, and current maps each bucket
+// ID to the stripe of its latest block.
 func movesToEarlierStripe(s SegmentBlocks, stripeOf [NumLanes]int, current map[uint64]int) bool {
 	return slices.ContainsFunc(s.Contents, func(c BlockContent) bool {
 		return slices.ContainsFunc(c.Buckets, func(b uint64) bool { return current[b] > stripeOf[c.Lane] })
@@ -92,8 +93,8 @@ func chooseStripes(segments []SegmentBlocks) (stripeOf [NumLanes]int) {
 		return stripeOf
 	}
 	type stripe struct {
-		lanes laneSet
-		bytes int
+		lanes laneSet // groups of buckets whose blocks the stripe holds
+		bytes int     // total size of those blocks
 	}
 	stripes, used, total := make([]stripe, NumLanes), make([]laneSet, len(segments)), 0
 	for i, s := range segments {
