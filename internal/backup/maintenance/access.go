@@ -26,9 +26,10 @@ func (s *inventory) accessCopies(recorded ...string) archive.AccessCopies {
 	return archive.ParseAccessCopies(names)
 }
 
-// checkAccessCopies checks the archived copies of the users and permissions. recorded holds the
-// names of the copies according to the cluster metadata. Each missing copy is a problem, unless it
-// was pruned. If readAll is set, it also reads the listed copies and reports damaged ones.
+// checkAccessCopies checks the archived copies of the users and permissions. The recorded argument
+// names the copies that should exist according to the cluster metadata. Each missing copy is a
+// problem, unless it was pruned. If readAll is set, the existing copies are also checked for
+// damage.
 func (s *inventory) checkAccessCopies(
 	ctx context.Context, recorded []string, readAll bool,
 ) (problems []Problem, err error) {
@@ -64,8 +65,8 @@ func (s *inventory) checkAccessCopies(
 }
 
 // unneededAccessCopies returns the access copies (archived snapshots of the users and permissions)
-// that can be pruned. A copy is kept if a restore to any time in retained would read it. The newest
-// copy is always kept.
+// that can be pruned. A copy is kept if a restore to any of the retained times would read it. The
+// newest copy is always kept.
 func (s *inventory) unneededAccessCopies(retained archive.Spans) (out []Object) {
 	copies := s.accessCopies()
 	for i := range len(copies) - 1 {

@@ -29,8 +29,9 @@ type restoreStartingPoint struct {
 // nil if that backup is damaged.
 func findRestoreStartingPoints(backups []Object, headers []*archive.FullBackupHeader, b history.Bucket) (out []restoreStartingPoint) {
 	id, created := b.ID, b.Created
-	// supersededAt has an entry for each token range (leaf). Restores to times after that entry use
-	// a newer backup, which the loop over headers has already visited.
+	// supersededAt[leaf] is the time after which restores of that token range use one of the
+	// backups visited so far. The loop visits backups newest first, so each further backup can
+	// serve only restores up to that time.
 	supersededAt := make([]causal.HLC, archive.NumLeaves)
 	for leaf := range supersededAt {
 		supersededAt[leaf] = causal.MaxHLC

@@ -23,9 +23,9 @@ import (
 
 // CopyResult summarizes the copying of one cluster's objects to another archive.
 type CopyResult struct {
-	Cluster string
-	Objects int
-	Bytes   int64
+	Cluster string // cluster ID in hex
+	Objects int    // number of objects copied
+	Bytes   int64  // total size of the copied objects
 	// LatestRestorable is the last time to which the copy can be restored.
 	LatestRestorable causal.HLC
 	// Skipped maps each object that was not copied to the reason: it is damaged or was deleted
@@ -225,7 +225,8 @@ func (c *copyPass) copyOne(ctx context.Context, o Object) error {
 	return err
 }
 
-// skip records that an object is not copied. The caller must hold c.mu if other goroutines are
+// skip records that an object is not copied. Skipping a log object leaves the destination's log
+// incomplete for that object's time range. The caller must hold c.mu if other goroutines are
 // copying.
 func (c *copyPass) skip(o Object, err error) {
 	c.result.Skipped[o.Path()] = err
@@ -261,8 +262,9 @@ func (c *copyPass) transfer(ctx context.Context, name string, size int64) error 
 	return nil
 }
 
-// checkCopied checks an object that appeared at the destination after it was listed. A node or a
-// concurrent copy may have written it.
+// checkCopied returns an error unless the destination's existing object matches the source's. It is
+// called when an object unexpectedly exists, because a node or a concurrent copy wrote it after the
+// destination was listed.
 func (c *copyPass) checkCopied(ctx context.Context, name string) error {
 	original, err := history.Open(ctx, c.src.store, c.src.archive.opts.Key, name)
 	if err != nil {

@@ -24,7 +24,7 @@ const kindMetadata archive.Kind = "cluster"
 type Object struct {
 	archive.Name
 	Size    int64
-	Written time.Time
+	Written time.Time // modification time according to the store
 }
 
 // Path returns the object's name relative to its cluster's folder.
@@ -70,7 +70,8 @@ type inventory struct {
 	deleted map[archive.Name]bool
 }
 
-// buildInventory builds the inventory of a cluster.
+// buildInventory lists a cluster's objects, and reads its retention rules and the time ranges whose
+// log is complete.
 func (a *Archive) buildInventory(ctx context.Context, cluster string) (*inventory, error) {
 	s := &inventory{archive: a, store: a.opts.Store.Sub(cluster), damaged: make(map[string]*archive.DamagedError)}
 	before, err := history.ReadCoverage(ctx, s.store, a.opts.Key)
@@ -112,8 +113,8 @@ func (s *inventory) splitLogsByPackMembership(logs []Object) {
 	}
 }
 
-// excludeDamagedPacks reads the headers of all packs (merged log objects), and replaces damaged packs in
-// s.logs with the log objects that were merged into them.
+// excludeDamagedPacks reads the headers of all packs (merged log objects). It replaces each damaged
+// pack in s.logs with the log objects that were merged into it.
 func (s *inventory) excludeDamagedPacks(ctx context.Context) error {
 	packs := slices.DeleteFunc(slices.Clone(s.logs), func(o Object) bool { return o.NumEarlierMerged == 0 })
 	found, err := readHeaders(ctx, s, "reading merged log segments", packs, checkHeader)

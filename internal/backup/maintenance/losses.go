@@ -25,19 +25,20 @@ type logLoss struct {
 	logSpan archive.Span
 	// affectedTimes is the range of restore target times that the loss can affect.
 	affectedTimes archive.Span
-	// problemIndex is an index into the report's problems, or -1 if the period was pruned or was
-	// never archived.
+	// problemIndex is the index of this loss in Report.Problems. It is -1 if the loss is expected,
+	// because the period was pruned or never archived.
 	problemIndex int
-	// unrestorableTimes holds the times that cannot be restored.
+	// unrestorableTimes holds the times to which at least one bucket cannot be restored because of
+	// this loss.
 	unrestorableTimes archive.Spans
 }
 
 // allTime is the span that covers all times.
 var allTime = archive.AllTime[0]
 
-// addProblem adds a problem to the report. The parameter log is the period, possibly empty, whose
-// log the problem makes unavailable. The parameter lost lists target times that the problem makes
-// unrestorable no matter which full backups exist.
+// addProblem adds a problem to the report. The second argument is the period whose log is
+// unavailable because of the problem, and may be empty. Any further arguments are times that cannot
+// be restored, no matter which full backups exist.
 func (v *verifier) addProblem(problem string, log archive.Span, lost ...archive.Span) {
 	v.report.Problems = append(v.report.Problems, Problem{Description: problem})
 	v.logLosses = append(v.logLosses, &logLoss{log, allTime, len(v.report.Problems) - 1, lost})
@@ -61,9 +62,9 @@ func (v *verifier) recordGaps(gaps []history.Gap, periods []archivingPeriod) {
 	}
 }
 
-// recordDamage records the damaged objects that recordGaps has not recorded. A damaged full backup
-// or merged log object does not by itself make any time unrestorable, because a restore can fall
-// back to other objects.
+// recordDamage adds a problem for each damaged object that the report does not mention yet. A
+// damaged full backup or merged log object does not by itself make any time unrestorable, because a
+// restore can fall back to other objects.
 func (v *verifier) recordDamage() {
 	recorded := make(map[string]bool)
 	for _, p := range v.report.Problems {
@@ -82,7 +83,8 @@ func (v *verifier) recordDamage() {
 	}
 }
 
-// recordUnarchived records the periods that were never archived or were pruned.
+// recordUnarchived adds to v.logLosses the periods that were never archived or were pruned. They
+// limit the restorable times, but are not reported as problems.
 func (v *verifier) recordUnarchived(periods []archivingPeriod) {
 	for _, l := range periods {
 		unarchived := archive.Span{From: l.times.From, End: min(l.logStart, l.times.End)}
@@ -174,8 +176,9 @@ func (x *logLoss) addUnrestorable(times archive.Spans, backupUses []restoreStart
 	return times
 }
 
-// checkFullBackups reports a problem if the latest time could not be restored even with an intact
-// log. covered holds the times for which the full backups suffice.
+// checkFullBackups reports a problem if the latest archived time cannot be restored for lack of a
+// full backup or of cluster metadata. The covered argument holds the times that would be restorable
+// if no log object had been lost.
 func (v *verifier) checkFullBackups(covered archive.Spans, periods []archivingPeriod) {
 	if v.latestRestorable > 0 && len(v.metadata) == 0 {
 		v.report.Problems = append(v.report.Problems,

@@ -35,7 +35,7 @@ type Options struct {
 	Store *store.Store
 	Key   archive.Key
 	Now   func() time.Time
-	Rand  io.Reader
+	Rand  io.Reader // source of encryption salts, random object names and samples
 	// ParseMetadata decodes the payload of a cluster metadata object.
 	ParseMetadata func(data []byte) (Metadata, error)
 	// Progress, if not nil, is called after each object is processed. Calls are serialized.

@@ -34,7 +34,7 @@ type PrunePlan struct {
 	// Problems are the missing or damaged parts that make some of the retained times unrestorable.
 	Problems []Problem
 
-	inventory     *inventory
+	inventory     *inventory     // listing of the archive on which the plan is based
 	logGaps       []archive.Span // periods whose log is missing
 	objectsToKeep *requiredObjects
 }
@@ -201,17 +201,17 @@ func (p *PrunePlan) Apply(ctx context.Context) (numSkipped int, err error) {
 	return numSkipped, nil
 }
 
-// trimCoverageNote limits the coverage note (the list of time ranges with a complete log) to the
-// ranges that the plan retains. Apply has done so before, but a concurrent copy to this archive may
-// have replaced the note since.
+// trimCoverageNote records again that the log is complete only in the time ranges that the plan
+// retains (see writeCoverage). Apply records this before it deletes anything, but a concurrent copy
+// into this archive can replace that record with wider ranges.
 func (p *PrunePlan) trimCoverageNote(ctx context.Context) error {
 	s := p.inventory
 	current, err := history.ReadCoverage(ctx, s.store, s.archive.opts.Key)
 	if err != nil {
 		return err
 	}
-	// writeCoverage deletes the objects named in s.coverageNoteNames. Clear that list, because the
-	// existing notes may belong to a concurrent prune.
+	// Keep the existing coverage notes, because a concurrent prune may have written them. Clearing
+	// s.coverageNoteNames stops writeCoverage from deleting any.
 	s.coverage, s.coverageNoteNames = current, nil
 	return s.writeCoverage(ctx, current.Intersect(p.objectsToKeep.logSpans))
 }

@@ -12,8 +12,8 @@ import (
 // requiredObjects lists the full backups and the periods of the log that pruning must keep, so that
 // every retained time stays restorable.
 type requiredObjects struct {
-	fullBackups []bool // element i is true if inventory.fullBackups[i] must be kept
-	logSpans    archive.Spans
+	fullBackups []bool        // element i is true if inventory.fullBackups[i] must be kept
+	logSpans    archive.Spans // time ranges whose log must be kept
 }
 
 // findRequirements returns the full backups and log ranges needed to restore the given buckets to
@@ -86,8 +86,8 @@ func neededLogs(logs []Object, times archive.Spans) []bool {
 	return out
 }
 
-// markNeededLogs does the work of neededLogs for one node and one span. It sets out[i] if logs[i]
-// is needed.
+// markNeededLogs sets out[i] if logs[i] overlaps the span, or is the nearest object on either side
+// of it. All of the objects belong to one node. If its log ends before the span, nothing is marked.
 //
 // If the node joined after the span, its first log object is still needed. A retained log object of
 // another node may list this node as a member, so a restore looks for this node's log. The first

@@ -63,9 +63,8 @@ func (a *Archive) listRules(ctx context.Context, s *store.Store) (out []NamedRul
 	return out, nil
 }
 
-// maxArchiveLag is how far the archive is assumed to trail the current time, at most. SetRule
-// accepts a restore point that has not been archived yet if the point is more recent than this,
-// because the archive should catch up.
+// maxArchiveLag is the longest expected delay before a write reaches the archive. SetRule accepts a
+// restore point within the last maxArchiveLag even if the archive has not reached that point yet.
 const maxArchiveLag = time.Hour
 
 // SetRule creates a retention rule, or changes the count of a daily or monthly rule. If the rule
@@ -174,7 +173,8 @@ func (a *Archive) DeleteRule(ctx context.Context, cluster, name string) error {
 }
 
 // retainedTimes returns the times that must remain restorable: every time t >= from, and the
-// restore points of the rules. Daily and monthly rules count back from latest.
+// restore points of the rules. The latest argument is the time from which daily and monthly rules
+// count back.
 func retainedTimes(from, latest causal.HLC, rules []NamedRule) archive.Spans {
 	spans := []archive.Span{{From: from.Boundary(), End: causal.MaxHLC}}
 	for _, k := range rules {

@@ -45,10 +45,10 @@ type archivingPeriod struct {
 type timeline struct {
 	clusterName      string
 	buckets          map[bucketKey]Bucket // each bucket's most recent metadata entry
-	lifetimes        []bucketLifetime
-	archivingPeriods []archivingPeriod
-	accessCopyNames  []string      // object names of the snapshots of users and permissions
-	damagedTimes     archive.Spans // target times whose metadata is damaged
+	lifetimes        []bucketLifetime     // when each bucket existed; a bucket can have many entries
+	archivingPeriods []archivingPeriod    // when backups were enabled or disabled
+	accessCopyNames  []string             // object names of the snapshots of users and permissions
+	damagedTimes     archive.Spans        // target times whose metadata is damaged
 	// restoreEnds has an entry for each bucket that was filled by a restore. The value is the time
 	// of the first metadata object that shows the restore as finished.
 	restoreEnds map[history.Bucket]causal.HLC
@@ -68,8 +68,8 @@ func (t *timeline) restoringUntil(b history.Bucket) causal.HLC {
 	return causal.MaxHLC
 }
 
-// buildTimeline builds the timeline from the metadata objects that are needed to restore to any
-// time in wanted.
+// buildTimeline reads the archived cluster metadata to learn when each bucket existed and when
+// backups were enabled. It reads only the objects that restores to the wanted times would use.
 func (s *inventory) buildTimeline(ctx context.Context, wanted archive.Spans) (*timeline, error) {
 	var objects []Object
 	var indexes []int

@@ -18,8 +18,8 @@ import (
 type Report struct {
 	Cluster     string // cluster ID in hex
 	ClusterName string
-	Objects     int
-	Bytes       int64
+	Objects     int   // number of log, full backup, cluster metadata and access list objects
+	Bytes       int64 // total size of those objects
 	// Restorable holds the times to which every bucket that existed at the time can be restored.
 	Restorable archive.Spans
 	Buckets    []BucketReport
@@ -56,8 +56,9 @@ func (a *Archive) Verify(ctx context.Context, cluster string, fraction float64) 
 	return r, err
 }
 
-// examine implements Verify and Survey. If sampled is nil, it reads only a few of the log headers.
-// Otherwise it reads all of them, and also the data of each object for which sampled returns true.
+// examine reports the restorable times and the problems of a cluster's archive. If the predicate
+// sampled is nil (Survey), it reads only a few log headers. Otherwise (Verify) it reads all of
+// them, and also the data of each object that the predicate selects.
 func (a *Archive) examine(ctx context.Context, cluster string, sampled func(name string) bool) (*Report, error) {
 	s, err := a.buildInventory(ctx, cluster)
 	if damaged, ok := errors.AsType[*archive.DamagedError](err); ok &&
@@ -124,7 +125,7 @@ func newSampler(rand io.Reader, fraction float64) (sampled func(name string) boo
 	}, err
 }
 
-// readData reads all blocks of an object.
+// readData reads and discards all items of an object, in order to detect damage.
 func readData(o *archive.Object) error {
 	for _, err := range o.Items(0, o.NumBlocks()) {
 		if err != nil {
@@ -138,7 +139,7 @@ func readData(o *archive.Object) error {
 type verifier struct {
 	*inventory
 	report    *Report
-	logLosses []*logLoss
+	logLosses []*logLoss     // all periods without a usable log, including pruned ones
 	gaps      []archive.Span // periods whose log is unexpectedly missing
 }
 

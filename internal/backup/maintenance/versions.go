@@ -56,6 +56,8 @@ func (a *Archive) withOlderVersions(ctx context.Context, cluster string) (*Archi
 	return &view, append(marker, problems...), err
 }
 
+// olderVersionProblem reports that an object is readable only from an older S3 version. condition
+// describes what happened to the current version.
 func olderVersionProblem(name, condition string) Problem {
 	return Problem{Description: fmt.Sprintf("archive object %s %s; an older version is used until it expires", name,
 		condition)}
@@ -93,12 +95,12 @@ func (a *Archive) findOverwritten(
 	return intact, err
 }
 
-// findWronglyDeleted returns the names of the deleted objects that pruning would have kept. hidden
-// lists the objects that an S3 delete marker hides.
+// findWronglyDeleted returns the names of the deleted objects that pruning would have kept. The
+// hidden argument lists the objects that are behind S3 delete markers.
 //
-// The caller must list hidden before this function reads the archive's retained time ranges. A
-// prune narrows those ranges before it deletes anything, so in this order its deletions are never
-// reported as wrong.
+// A concurrent prune causes no false reports. It narrows the archive's retained time ranges before
+// it deletes anything, and this function reads those ranges after the caller has listed the deleted
+// objects. That order must be preserved.
 func (a *Archive) findWronglyDeleted(
 	ctx context.Context, s *store.Store, hidden []store.Version,
 ) (names []string, err error) {
