@@ -35,7 +35,7 @@ type rules struct {
 	from, to causal.HLC
 	// fencingToken is the operator's fencing token, or 0.
 	fencingToken causal.HLC
-	policy       causal.Policy
+	policy       causal.Policy // the bucket's conflict policy
 }
 
 // itemHistory is the archived history of an item that was written in the undo's time window.
@@ -54,9 +54,9 @@ type itemHistory struct {
 // versions must be replaced with those in the versions field. If that field is empty, the item must
 // be deleted.
 type decision struct {
-	outcome, reason string
-	versions        []causal.Version
-	fencingToken    causal.HLC
+	outcome, reason string           // an outcome constant, and why the item was skipped or failed
+	versions        []causal.Version // old versions to write back
+	fencingToken    causal.HLC       // fencing token to send with those writes
 }
 
 // changeKind returns "created", "updated" or "deleted" for an item, or "" if the undo's time window
@@ -75,9 +75,9 @@ func (r rules) changeKind(it *itemHistory) string {
 	return "updated"
 }
 
-// decide chooses the action for an item by comparing its archived states with its current state,
-// live. Reverted values keep their original expiration time, so a value that would have expired by
-// now is not brought back.
+// decide chooses the action for an item by comparing its archived states with its current state in
+// the cluster (the live argument). Reverted values keep their original expiration time, so a value
+// that would have expired by now is not brought back.
 func (r rules) decide(it *itemHistory, live causal.State, now causal.HLC) decision {
 	want := visibleVersions(it.before, now)
 	isOwnRevert := func(v *causal.Version) bool { return isRevert(it.key, v) }
@@ -105,9 +105,10 @@ func (r rules) decide(it *itemHistory, live causal.State, now causal.HLC) decisi
 	return decision{outcome: outcomeWouldRevert, versions: want, fencingToken: fence}
 }
 
-// sortInRevertOrder puts the values that are still live first, and tombstones last. A revert writes
-// the versions one by one, and its first write replaces all live siblings. If the revert is
-// interrupted, only the versions at the start of the list survive.
+// sortForWriting orders the versions that a revert will write back: first the values that the item
+// still has, then other values, then tombstones. A revert writes the versions one by one, and its
+// first write replaces all current siblings. If the revert is interrupted, only the versions
+// written so far survive, so this order is the least likely to lose a value that the item has now.
 func sortForWriting(versions []causal.Version, live causal.State) {
 	rank := func(v causal.Version) int {
 		switch {
@@ -182,6 +183,8 @@ func sameSiblings(have, want []causal.Version, isOwnRevert func(*causal.Version)
 	return true
 }
 
+// fencingToken returns the fencing token that is stored with a linearizable item, or 0 if it has
+// none.
 func fencingToken(s causal.State) causal.HLC {
 	if len(s.Versions) == 0 || s.Versions[0].Paxos == nil {
 		return 0
@@ -204,9 +207,10 @@ func isLease(s causal.State) bool {
 // timestamp, these bytes, and a checksum (see markRevertID).
 const nonceBytes = 4
 
-// markRevertID replaces the last bytes of a random request ID with a 48-bit checksum of the other
-// bytes and the key. Any node can then distinguish earlier reverts from the writes of clients, so
-// an undo needs no checkpoint to resume, and can be repeated with a wider window.
+// markRevertID marks a random request ID as belonging to an undo. It replaces the last 6 bytes with
+// a checksum of the other bytes and the item's key. By recomputing the checksum, any node can tell
+// an undo's writes from a client's. An undo therefore needs no checkpoint to resume, and can be
+// repeated with a wider time window.
 func markRevertID(key causal.ItemKey, id causal.RequestID) causal.RequestID {
 	const prefixLen = 6 + nonceBytes
 	b := binary.BigEndian.AppendUint64(slices.Clone(id[:prefixLen]), key.Bucket)
@@ -221,8 +225,9 @@ func isRevert(key causal.ItemKey, v *causal.Version) bool {
 }
 
 // overwroteUnseenWrite reports whether a revert in a last-write-wins bucket overwrote a concurrent
-// client write. read is the state that the undo read before reverting, and history is the revert's
-// causal history. A write was overwritten unseen if history lists it but read does not.
+// client write. It compares the revert's causal history, which lists the writes that the revert
+// replaced, with the state that the undo read beforehand. A replaced write that is absent from that
+// state is one that the undo never saw.
 func (r rules) overwroteUnseenWrite(key causal.ItemKey, read causal.State, history causal.Past) bool {
 	return slices.ContainsFunc(history.Replaced(), func(id causal.RequestID) bool {
 		_, seen := read.FindRequest(id)

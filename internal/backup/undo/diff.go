@@ -25,11 +25,12 @@ type recordSource byte
 const (
 	// sourceInWindow marks an item that was written in the undo's time window. It has no payload.
 	sourceInWindow recordSource = iota
-	// sourceAtStart has a partial state of the item at the start of the window as its payload.
+	// sourceAtStart marks a state of the item from the snapshot at the start of the window. The
+	// payload is the encoded state. An item can have several, which history.Merger combines.
 	sourceAtStart
-	// sourceAtEnd has a partial state of the item at the end of the window as its payload.
+	// sourceAtEnd is like sourceAtStart, for the snapshot at the end of the window.
 	sourceAtEnd
-	// sourceAfterWindow marks an item that was written after the window. The payload is the ID of
+	// sourceSinceEnd marks an item that was written after the window. The payload is the ID of
 	// the transaction attempt that wrote it, or the zero ID.
 	sourceSinceEnd
 	// sourceTransaction is like sourceInWindow, for a write that a transaction may have made.
@@ -42,14 +43,15 @@ const (
 // items and not with the bucket. It is safe for concurrent use.
 type keyFilter struct {
 	seed     maphash.Seed
-	words    []atomic.Uint64
-	nonEmpty atomic.Bool
+	words    []atomic.Uint64 // the filter's bit array
+	nonEmpty atomic.Bool     // set once any key has been added
 }
 
 func newKeyFilter() *keyFilter {
 	return &keyFilter{seed: maphash.MakeSeed(), words: make([]atomic.Uint64, 1<<20)}
 }
 
+// bit locates the filter bit to which key hashes.
 func (f *keyFilter) bit(key []byte) (word *atomic.Uint64, mask uint64) {
 	h := maphash.Bytes(f.seed, key)
 	return &f.words[h/64%uint64(len(f.words))], 1 << (h % 64)
@@ -69,8 +71,8 @@ func (f *keyFilter) mayContain(key []byte) bool {
 // collector gathers the archived records of the items that were written in the undo's time window.
 type collector struct {
 	*job
-	sorter      *storage.Sorter
-	writtenKeys *keyFilter
+	sorter      *storage.Sorter // external sort that groups the records by item key
+	writtenKeys *keyFilter      // keys of the items that may have been written in the window
 	// readAttempts counts the attempts to read each archived view of the bucket. A read starts over
 	// when it finds a damaged object, and only the item states from the last attempt are valid.
 	readAttempts [numSources]uint32
@@ -121,8 +123,8 @@ func (j *job) forEachWritten(ctx context.Context, dir string, visit func(*itemHi
 func (c *collector) forEachHistory(ctx context.Context, visit func(key []byte, it *itemHistory) error) error {
 	var parts [numSources]history.Merger
 	var found [numSources]bool
-	// If a single transaction attempt made all of the item's writes after the undo's time window,
-	// later is its ID. Otherwise later is zero.
+	// later is the ID of the transaction attempt that wrote the current item after the undo's time
+	// window. It is zero if any write after the window came from another source.
 	var later causal.RequestID
 	add := func(record []byte) (err error) {
 		from, payload := recordSource(record[0]), record[headerBytes:]
@@ -150,7 +152,8 @@ func (c *collector) forEachHistory(ctx context.Context, visit func(key []byte, i
 	})
 }
 
-// header returns the prefix of a value in c.sorter: its source and the current read attempt.
+// header returns the prefix for a value in c.sorter. The prefix records which archived view the
+// value came from, and which attempt to read that view produced it (see collector.readAttempts).
 func (c *collector) header(from recordSource) []byte {
 	return binary.BigEndian.AppendUint32([]byte{byte(from)}, c.readAttempts[from])
 }
@@ -211,8 +214,8 @@ func (c *collector) readArchive(ctx context.Context) error {
 	return c.read(ctx, sourceSinceEnd, c.Window.AfterEnd, c.addIfWrittenAfterWindow)
 }
 
-// addState adds an archived state of an item to c.sorter. from specifies whether the state belongs
-// to the start or the end of the undo's time window.
+// addState adds an archived state of an item to c.sorter. The source must be sourceAtStart or
+// sourceAtEnd, for the start or end of the undo's time window.
 func (c *collector) addState(from recordSource, key []byte, s causal.State) error {
 	if backup.HasPendingWrite(s) {
 		c.sawLock.Store(true)

@@ -36,10 +36,10 @@ var errBucketReplaced = errors.New("the bucket was dropped or restored while the
 type job struct {
 	*Options
 	Request
-	rules       rules
+	rules       rules // decide whether and how each item is reverted
 	progress    *task.Progress
-	report      *report
-	numFailures atomic.Int64
+	report      *report      // file that lists the outcome for each changed item
+	numFailures atomic.Int64 // number of items whose revert failed
 }
 
 // run reverts every item that changed during the undo's time window. id is the task's ID, and dir
@@ -82,8 +82,9 @@ func (j *job) run(ctx context.Context, id, dir string) (err error) {
 	return nil
 }
 
-// revertAndRecord reverts an item and adds the outcome to the report. change is the result of
-// rules.changeKind. A failed revert is only recorded; an error means that the whole job must stop.
+// revertAndRecord reverts an item and adds the outcome to the report. change is "created",
+// "updated" or "deleted". If the revert fails, the failure goes into the report. An error is
+// returned only if the whole job must stop.
 func (j *job) revertAndRecord(ctx context.Context, it *itemHistory, change string) error {
 	d, err := j.revert(ctx, it)
 	switch {

@@ -31,12 +31,14 @@ func retry(ctx context.Context, try func() error) error {
 	}
 }
 
+// isPermanent reports whether a request that failed with err must not be retried.
 func isPermanent(err error) bool {
 	return errors.Is(err, errBucketReplaced) || errors.As(err, new(*retriesExhaustedError)) ||
 		rpcerr.From(err).Code == codes.InvalidArgument
 }
 
-// retriesExhaustedError is an error that has already been retried.
+// retriesExhaustedError wraps the last error of an inner retry loop, so that the outer loop does
+// not retry the request again.
 type retriesExhaustedError struct{ error }
 
 func (e *retriesExhaustedError) Unwrap() error { return e.error }
@@ -70,9 +72,9 @@ func (j *job) revert(ctx context.Context, it *itemHistory) (d decision, err erro
 	return d, err
 }
 
-// replace overwrites the item's current state, live, with d.versions and returns the outcome. It
-// sends one write per version. All of these writes use the causal context of live, so they become
-// siblings of each other and of any concurrent write.
+// replace overwrites the item's current state (the live argument) with d.versions and returns the
+// outcome. It sends one write per version. All of these writes use the current state's causal
+// context, so they become siblings of each other and of any concurrent write.
 func (j *job) replace(ctx context.Context, key causal.ItemKey, live causal.State, d decision) (string, error) {
 	versions := d.versions
 	if len(versions) == 0 {

@@ -47,7 +47,8 @@ func (c *collector) readCommits(ctx context.Context) error {
 	return err
 }
 
-// addCandidate adds an item's key to c.writtenKeys if it matches the request's prefix.
+// addCandidate records that an item may have been written in the undo's time window, so that its
+// archived states are collected. It ignores items outside the requested key prefix.
 func (c *collector) addCandidate(partition, sort []byte) {
 	if bytes.HasPrefix(partition, c.Prefix) {
 		token := uint64(ring.TokenOf(c.Bucket.ID, partition))
@@ -55,9 +56,9 @@ func (c *collector) addCandidate(partition, sort []byte) {
 	}
 }
 
-// checkWholeTransactions returns an error if cut, an archived snapshot of the bucket, may include
-// some writes of a transaction from after the snapshot time. Call it only after reading the cut's
-// items.
+// checkWholeTransactions guards against reverting only part of a transaction. It returns an error
+// if the archived snapshot may include some writes of a transaction from after the snapshot time.
+// Call it only after cut.ForEachItem, which detects that case.
 func (c *collector) checkWholeTransactions(cut *history.Cut) error {
 	if c.Window.Records == nil || !cut.MayHaveLaterTransaction() {
 		return nil
@@ -114,10 +115,10 @@ func writingAttempt(s causal.State) causal.RequestID {
 	return s.Versions[0].RequestID
 }
 
-// committedInWindow reports whether the given transaction attempt wrote it.after, the item's state
-// at the end of the undo's time window. If so, unlocking the item after the window does not count
-// as a later write. The archive has snapshots only at whole seconds, so the result is false unless
-// the window ends exactly at the end of a second.
+// committedInWindow reports whether the given transaction attempt wrote the state that the item had
+// at the end of the undo's time window. Such a transaction may unlock the item after the window,
+// which must not count as a later write. The archive has snapshots only at whole seconds, so the
+// result is false unless the window ends exactly at the end of a second.
 func (r rules) committedInWindow(it *itemHistory, attempt causal.RequestID) bool {
 	return !attempt.IsZero() && attempt == writingAttempt(it.after) && r.to == r.to.Next().Boundary()
 }

@@ -37,9 +37,9 @@ const (
 type ItemStore interface {
 	// ReadState returns the state of an item and the time at which to evaluate expiration.
 	ReadState(ctx context.Context, b *metadata.Bucket, key causal.ItemKey) (causal.State, causal.HLC, error)
-	// Replace overwrites the versions in read, a result of ReadState, with w. It returns the causal
-	// history of the new version, if known. In a linearizable bucket, it fails if the item has
-	// changed since the read, or if the item's fencing token is higher than fence.
+	// Replace writes w over the versions that an earlier ReadState returned (the read argument). It
+	// returns the causal history of the new version, if known. In a linearizable bucket, it fails
+	// if the item has changed since ReadState, or if the item's fencing token is higher than fence.
 	Replace(
 		ctx context.Context, b *metadata.Bucket, key causal.ItemKey, read causal.State, w causal.Write,
 		fence causal.HLC,
@@ -62,7 +62,7 @@ type Options struct {
 // Request describes an undo.
 type Request struct {
 	Bucket *metadata.Bucket
-	Window *backup.UndoWindow
+	Window *backup.UndoWindow // time range to undo, with the archived views of the bucket around it
 	// Prefix limits the undo to the items whose partition keys start with it.
 	Prefix []byte
 	// Fence is the fencing token to send when reverting an item that is protected by such a token.
@@ -80,14 +80,14 @@ type Runner struct {
 	o Options
 
 	mu          sync.Mutex
-	numStarted  int
+	numStarted  int           // number of calls to Start; used to name each undo's directory
 	taskRecords []*taskRecord // oldest first
 }
 
 // taskRecord holds the ID and the temporary directory of one undo task.
 type taskRecord struct {
 	taskID, dir string
-	ended       bool
+	ended       bool // the task has finished, so its report can be read
 }
 
 // New returns a Runner. It first deletes o.Dir: tasks do not survive a restart, so any files there
@@ -145,6 +145,7 @@ func (r *Runner) finish(current *taskRecord) {
 	}
 }
 
+// remove deletes a directory of temporary files, and logs any failure.
 func (r *Runner) remove(dir string) {
 	if err := r.o.FS.RemoveAll(dir); err != nil {
 		r.o.Log.Warn("failed to delete the temporary files of an undo", "error", err)
