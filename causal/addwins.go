@@ -2,19 +2,20 @@ package causal
 
 import "slices"
 
-// maxOvertakingValues limits how many values a delayed put leaves in place as siblings under the
-// AddWins policy. A value overtakes a put if it was requested after the put but stored before it.
-// See addWinsContext.
+// maxOvertakingValues limits the siblings that a delayed put leaves under the AddWins policy. A
+// value overtakes a put if the value was requested later but stored first. The put does not replace
+// overtaking values, but it spares at most this many. See addWinsContext.
 const maxOvertakingValues = 16
 
 // addWinsContext returns the causal context to use when a put arrives without one under the AddWins
 // policy. id is the put's request ID. The context covers the values in s, so that repeated puts
 // through one coordinator do not accumulate siblings.
 //
-// The context omits tombstones, and values that were requested after the put. The reason is that a
-// retry of the put can get a different context on another coordinator. The retry's version (or a
-// delete of that version) replaces this attempt's version by request ID, but does not inherit its
-// causal history. That merge must not undo other writes.
+// The context omits tombstones, and values that were requested after the put. This keeps retries
+// safe. A retry on another coordinator can get a different context. The retry's version, or a
+// delete of it, then replaces the first attempt's version, whose causal history is lost. If that
+// history covered a delete or a later put, the first attempt would already have removed that write,
+// although the retry does not replace it.
 func (s State) addWinsContext(id RequestID) Past {
 	if _, retry := s.FindRequest(id); retry {
 		return s.OverwriteContext(id)

@@ -51,18 +51,18 @@ func (e *OffsetError) Is(target error) bool { return target == ErrClockOffset }
 // To stay monotonic across crashes, the clock never issues a timestamp above an upper bound that
 // the caller has persisted. After a restart, it resumes from that bound.
 type Clock struct {
-	now       func() time.Time
-	maxOffset time.Duration
+	now       func() time.Time // reads the wall clock
+	maxOffset time.Duration    // how far an observed timestamp may be ahead of the wall clock
 
 	mu              sync.Mutex // guards latestTimestamp and bound; never held while calling now or blocking
 	latestTimestamp HLC        // highest timestamp issued or observed
 	bound           HLC        // persisted upper limit on issued timestamps
 }
 
-// NewClock returns a clock that reads the wall time from now, which must be safe for concurrent
-// use. The clock rejects timestamps more than maxOffset ahead of the wall time. bound is the upper
-// bound persisted by the previous process, or zero for a new node. [Clock.Now] fails until
-// [Clock.RaiseBound] sets a higher bound.
+// NewClock returns a clock that reads the wall time from the given function, which must be safe for
+// concurrent use. The clock rejects timestamps more than maxOffset ahead of the wall time. bound is
+// the upper bound persisted by the previous process, or zero for a new node. [Clock.Now] fails
+// until [Clock.RaiseBound] sets a higher bound.
 func NewClock(now func() time.Time, maxOffset time.Duration, bound HLC) *Clock {
 	return &Clock{now: now, maxOffset: maxOffset, latestTimestamp: bound, bound: bound}
 }
@@ -82,6 +82,8 @@ func (c *Clock) NowAfter(h HLC) (HLC, error) {
 	return c.next(wallTime, h)
 }
 
+// next issues a timestamp that is at least wallTime, and greater than both c.latestTimestamp and
+// the second argument. It fails if the timestamp would exceed the persisted upper bound.
 func (c *Clock) next(wallTime time.Time, after HLC) (HLC, error) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -112,6 +114,8 @@ func (c *Clock) Observe(h HLC) error {
 	return nil
 }
 
+// checkOffset rejects h if it is more than maxOffset ahead of wallTime, unless the clock has
+// already reached h.
 func (c *Clock) checkOffset(h HLC, wallTime time.Time) error {
 	if offset := h.Time().Sub(wallTime); offset > c.maxOffset && h > c.Latest() {
 		return &OffsetError{HLC: h, Offset: offset, Max: c.maxOffset}

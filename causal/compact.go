@@ -14,8 +14,10 @@ import (
 // keeps the maximum of each entry, which is also the correct way to merge this state. Older
 // releases preserve the extra entries like any others.
 const (
-	// evictionHorizonActor is a reserved writer ID. Its version vector entry holds the timestamp of
-	// the newest request ID that was evicted from the history while it could still be retried.
+	// evictionHorizonActor is a reserved writer ID. A full causal history evicts its oldest request
+	// IDs, and can then no longer recognize retries of those requests. This writer's version vector
+	// entry holds the timestamp of the newest evicted ID. The entry is removed once that ID is too
+	// old to be retried.
 	evictionHorizonActor Actor = math.MaxUint64 - iota
 	// checkpointTimeActor and checkpointCutoffActor are reserved writer IDs. Their version vector
 	// entries hold a time T and an earlier cutoff X, respectively. This pair, the compaction
@@ -33,8 +35,8 @@ const (
 	// of its vector.
 	minRequestIDs = 64
 	// checkpointMinActors is the version vector length at which pruning of old entries begins (see
-	// addCheckpoint). Pruning needs a checkpoint, which takes two entries itself, so it does not
-	// pay off in a shorter vector.
+	// addCheckpoint). Pruning first adds two bookkeeping entries to the vector, so it does not pay
+	// off for a shorter vector.
 	checkpointMinActors = 8
 )
 
@@ -71,9 +73,9 @@ func (p Past) withVectorEntry(a Actor, h HLC) Past {
 // retry. The result is zero if no ID was evicted within its [RetryWindow].
 func (p Past) EvictionHorizon() int64 { return p.vectorEntry(evictionHorizonActor).Millis() }
 
-// EvictionHorizon returns the latest [Past.EvictionHorizon] of the versions, in Unix milliseconds.
-// [State.FindRequest] may miss a request ID from that time or earlier, because the ID may have been
-// evicted.
+// EvictionHorizon returns the timestamp, in Unix milliseconds, of the newest request ID that was
+// evicted from any version's causal history (see [Past.EvictionHorizon]). [State.FindRequest] may
+// fail to recognize a request from that time or earlier.
 func (s State) EvictionHorizon() (ms int64) {
 	for i := range s.Versions {
 		ms = max(ms, s.Versions[i].Past.EvictionHorizon())
@@ -97,8 +99,8 @@ func (p Past) LatestExcept(a Actor) (h HLC) {
 	return h
 }
 
-// BoundedContext is like [State.Context], but evicts the oldest request IDs that exceed the history
-// size limit.
+// BoundedContext returns the causal context that covers all versions of s. Unlike [State.Context],
+// it drops the oldest request IDs if the context exceeds the size limit of a causal history.
 func (s State) BoundedContext() Past {
 	return s.Context().evictRequestIDs(func(id RequestID) bool {
 		return slices.ContainsFunc(s.Versions, func(v Version) bool { return v.RequestID == id })
@@ -122,8 +124,8 @@ func (p Past) compact(s State, h HLC) Past {
 }
 
 // evictRequestIDs removes the oldest request IDs that exceed the history size limit, except those
-// for which pinned returns true. It raises [Past.EvictionHorizon] to the timestamp of the newest
-// removed ID.
+// for which the callback returns true. It raises [Past.EvictionHorizon] to the timestamp of the
+// newest removed ID.
 func (p Past) evictRequestIDs(pinned func(RequestID) bool) Past {
 	numEntries := len(p.vector)
 	if p.vectorEntry(evictionHorizonActor) == 0 {

@@ -15,8 +15,8 @@ import (
 //
 // Invariant: a version's value includes the increments of every version that it replaces. Counter
 // versions therefore have no request ID. With an ID, a retry would replace the first attempt's
-// version even without having seen it, and so without including its increments. See
-// docs/internals/data-types.md.
+// version even if the retry's coordinator had never seen that version. The increments in that
+// version would be lost. See docs/internals/data-types.md.
 
 const (
 	// MaxCounterWriters is the maximum number of writers (client-side sources of increments) for
@@ -24,8 +24,8 @@ const (
 	// are eventually combined into one sum, and then no longer count toward the limit.
 	MaxCounterWriters = 4096
 	// CounterWriterLifetime is how long a client may increment a counter under one writer ID (see
-	// [Tally]). The ID contains the writer's expiration time, which may be at most this far after
-	// the timestamp of any request from the writer.
+	// [Tally]). The ID contains the writer's expiration time. In every request, that time must be
+	// at most CounterWriterLifetime after the request's timestamp.
 	CounterWriterLifetime = 10 * time.Minute
 
 	// deletedCounterExpiry is the ExpiresAt of a deleted counter, a time that is always in the
@@ -56,7 +56,7 @@ type Tally struct {
 
 // CounterWrite is an increment, put or delete in a counter bucket.
 type CounterWrite struct {
-	Tally
+	Tally // the writer's running total, including this write
 	// Reset cancels all increments that the coordinator holds or has read, before Tally is added.
 	Reset bool
 	// ReadState is the state that the coordinator read from the replicas, if Reset is set.
@@ -67,10 +67,12 @@ type CounterWrite struct {
 // counter small. It includes every writer whose ID has a timestamp from firstMillis to lastMillis.
 // The zero value includes no writer. The sum is immutable, and may exceed 64 bits.
 type fold struct {
-	firstMillis, lastMillis int64
+	firstMillis, lastMillis int64 // earliest and latest expiration time of the writers, in Unix ms
 	sum                     *big.Int
 }
 
+// compare orders two sums of expired writers. The sum that includes the later-expiring writer is
+// greater. The other fields break ties, so that all replicas choose the same sum.
 func (f fold) compare(o fold) int {
 	c := cmp.Or(cmp.Compare(f.lastMillis, o.lastMillis), cmp.Compare(f.firstMillis, o.firstMillis))
 	if c != 0 || f.lastMillis == 0 {
@@ -86,8 +88,8 @@ type tallySet struct {
 	tallies []Tally // one per writer that is not included in fold, sorted by writer ID
 }
 
-// splitTallies splits a sorted list by the timestamp in each writer's ID. upTo holds the tallies
-// with timestamps up to and including ms, and after holds the rest.
+// splitTallies splits a sorted list by the timestamp in each writer's ID. The first result holds
+// the tallies with timestamps up to and including ms, and the second holds the rest.
 func splitTallies(tallies []Tally, ms int64) (upTo, after []Tally) {
 	i, _ := slices.BinarySearchFunc(tallies, ms+1, func(t Tally, ms int64) int {
 		return cmp.Compare(t.Writer.Millis(), ms)
@@ -95,8 +97,9 @@ func splitTallies(tallies []Tally, ms int64) (upTo, after []Tally) {
 	return tallies[:i], tallies[i:]
 }
 
-// join returns the union of s and o. Of the two folds (sums of expired writers), it keeps the one
-// that extends later. For each writer outside that fold, it keeps the latest tally.
+// join returns the union of s and o. Each set has one sum for its expired writers (the fold), and
+// join keeps the sum that includes the later-expiring writer. For each writer outside that sum,
+// join keeps the latest running total.
 func (s tallySet) join(o tallySet) tallySet {
 	if s.fold.compare(o.fold) < 0 {
 		s, o = o, s
@@ -137,6 +140,7 @@ func (s tallySet) sequenceOf(writer RequestID) uint64 {
 	return s.tallies[i].Sequence
 }
 
+// sum returns the total of all increments in s, including those of expired writers.
 func (s tallySet) sum() *big.Int {
 	var sum, total big.Int
 	if s.fold.sum != nil {
@@ -163,17 +167,20 @@ func (s tallySet) foldUpTo(ms int64) tallySet {
 	}}
 }
 
-// counterState is the decoded state of a counter, whose value is added minus canceled. added holds
-// all increments. A delete or put resets the counter by copying the increments that it has seen to
-// canceled. It therefore never cancels a concurrent increment.
+// counterState is the decoded state of a counter. The added field holds all increments, and the
+// canceled field holds those that a delete or put has undone. The counter's value is the difference
+// of their sums. A delete or put cancels only the increments that it has seen, so a concurrent
+// increment survives.
 type counterState struct{ added, canceled tallySet }
 
+// join merges two states of the same counter.
 func (c counterState) join(o counterState) counterState {
 	c.added, c.canceled = c.added.join(o.added), c.canceled.join(o.canceled)
 	// Suppose that a counter is deleted, purged and then incremented again. Its new fold (the sum
 	// of expired writers) excludes the writers from before the delete. The deleted state may later
-	// return, for example from a backup. The old writers are then missing from added, so they must
-	// be removed from canceled too.
+	// return, for example from a backup. The old writers are then in c.canceled but not in c.added.
+	// Remove them from c.canceled too, or their increments would be subtracted without having been
+	// added.
 	first := c.added.fold.firstMillis
 	if c.canceled.fold.lastMillis < first {
 		c.canceled.fold = fold{}
@@ -182,6 +189,7 @@ func (c counterState) join(o counterState) counterState {
 	return c
 }
 
+// isDeleted reports whether every increment of the counter has been canceled.
 func (c counterState) isDeleted() bool {
 	return c.added.fold.compare(c.canceled.fold) == 0 && slices.Equal(c.added.tallies, c.canceled.tallies)
 }
@@ -206,7 +214,8 @@ func (c counterState) apply(w *CounterWrite, isDelete bool, foldMillis int64) (c
 	return c, nil
 }
 
-// joinCounter returns the join of the values of all versions, including those of a deleted counter.
+// joinCounter decodes the counter stored in each version of s and merges them into one. It includes
+// the versions that record a delete.
 func joinCounter(s State) (joined counterState, err error) {
 	for i := range s.Versions {
 		c, err := decodeCounter(s.Versions[i].Value)

@@ -12,11 +12,13 @@ import (
 //	set     = count tally* last [first length sum]
 //	tally   = writer(16) sequence total(zigzag)
 //
-// last, first and sum encode the fold type, the combined total of expired writers. If last is 0,
-// the set has no fold. sum is decimal text.
+// The fields "last", "first" and "sum" describe the expired writers (see fold): their latest and
+// earliest expiration times, and their combined total as decimal text. If "last" is 0, there is no
+// such total, and the bracketed fields are omitted.
 const (
-	formatCounter = 1
-	// minTallySize is the size of a writer ID plus two one-byte varints.
+	formatCounter = 1 // first byte of an encoded counter
+	// minTallySize is the smallest encoded size of a writer's running total (Tally): a writer ID
+	// plus two one-byte varints.
 	minTallySize = requestIDSize + 2
 	// maxFoldSumBytes limits the decimal text of the combined total of expired writers (fold.sum).
 	// Even the sum of 2^128 int64 totals has only 58 digits.
@@ -28,6 +30,7 @@ func encodeCounter(c counterState) []byte {
 	return appendTallySet(appendTallySet(append(b, formatCounter), c.added), c.canceled)
 }
 
+// appendTallySet appends the encoding of a set of counter increments to b.
 func appendTallySet(b []byte, s tallySet) []byte {
 	b = binary.AppendUvarint(b, uint64(len(s.tallies)))
 	for _, t := range s.tallies {
@@ -41,9 +44,9 @@ func appendTallySet(b []byte, s tallySet) []byte {
 	return append(binary.AppendUvarint(b, uint64(len(sum))), sum...)
 }
 
-// CounterWriters returns the number of writers that have a separate [Tally] in v, which must be a
-// version of a counter. [MaxCounterWriters] limits this number. Only the start of the value is
-// decoded.
+// CounterWriters returns the number of writers that have a separate running total ([Tally]) in v,
+// which must be a version of a counter. [MaxCounterWriters] limits this number. Only the start of
+// the value is decoded.
 func (v *Version) CounterWriters() int {
 	d := decoder{b: v.Value}
 	d.byte()
@@ -62,6 +65,8 @@ func decodeCounter(b []byte) (counterState, error) {
 	return c, d.err
 }
 
+// tallySet decodes a set of counter increments: one running total per writer, followed by the
+// combined total of expired writers.
 func (d *decoder) tallySet() tallySet {
 	tallies := make([]Tally, d.listLen(minTallySize))
 	for i := range tallies {

@@ -155,6 +155,7 @@ func (d *decoder) past() Past {
 	return Past{vector: d.vector(), requestIDs: d.requestIDs()}
 }
 
+// vector decodes a version vector.
 func (d *decoder) vector() []Dot {
 	n := d.listLen(dotSize)
 	if n == 0 {
@@ -238,6 +239,7 @@ func (d *decoder) versions() []Version {
 	return vs
 }
 
+// version decodes one version of an item into v.
 func (d *decoder) version(v *Version) {
 	flags := d.byte()
 	if flags&^allFlags != 0 {

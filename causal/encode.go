@@ -33,9 +33,9 @@ const (
 	minVersionSize = 1 + dotSize
 )
 
-// MaxVersions is the maximum number of versions in a decodable state. The limit on an item's
-// siblings must be far lower, because an item can exceed that limit: each coordinator checks only
-// its local copy, and a merge never rejects versions.
+// MaxVersions is the maximum number of versions in a decodable state. The sibling limit that writes
+// enforce must be far lower. Each coordinator checks only its local copy, and a merge never rejects
+// versions, so an item can end up with more versions than the sibling limit.
 const MaxVersions = 4096
 
 // Bits in the flags byte of an encoded version. Except for flagTombstone, each marks an optional
@@ -51,6 +51,8 @@ const (
 	allFlags = 1<<iota - 1
 )
 
+// flags returns the first byte of v's encoding, which marks a tombstone and the optional fields
+// that are present.
 func (v *Version) flags() byte {
 	var f byte
 	if v.Tombstone {
@@ -95,6 +97,7 @@ func (s State) Size() int {
 	return n
 }
 
+// size returns the encoded size of v in bytes.
 func (v *Version) size() int {
 	n := minVersionSize
 	if !v.RequestID.IsZero() {
@@ -124,7 +127,7 @@ func (v *Version) size() int {
 // uvarintSize returns the encoded size of x as a varint, in bytes.
 func uvarintSize(x uint64) int { return (bits.Len64(x|1) + 6) / 7 }
 
-// AppendPast appends the self-delimiting encoding of p to dst.
+// AppendPast appends the self-delimiting encoding of the causal history p to dst.
 func AppendPast(dst []byte, p Past) []byte {
 	dst = slices.Grow(dst, p.Size())
 	dst = binary.AppendUvarint(dst, uint64(len(p.vector)))

@@ -32,14 +32,14 @@ func expirationTime(h HLC, ttl time.Duration) HLC {
 	return NewHLC(h.Millis()+ms, 0)
 }
 
-// Expired reports whether v has expired at now, so that reads must omit it. Tombstones and locked
-// items do not expire.
+// Expired reports whether v has expired at the given time, so that reads must omit it. Tombstones
+// and locked items do not expire.
 func (v *Version) Expired(now HLC) bool {
 	return v.ExpiresAt != 0 && v.ExpiresAt <= now && !v.Tombstone && v.transaction().Lock == nil
 }
 
 // historyReplacingExpired returns a causal history that replaces the versions that have expired at
-// now, and no others. It skips versions without a request ID.
+// the given time, and no others. It skips versions without a request ID.
 //
 // The history normally includes an expired version's dot as well as its request ID, because request
 // IDs can be evicted later. However, a dot also covers all earlier versions from the same writer
@@ -62,7 +62,7 @@ func (s State) historyReplacingExpired(now HLC) Past {
 	return history
 }
 
-// LiveAt reports whether some version is neither a tombstone nor expired at now.
+// LiveAt reports whether some version is neither a tombstone nor expired at the given time.
 func (s State) LiveAt(now HLC) bool {
 	for i := range s.Versions {
 		if v := &s.Versions[i]; !v.Tombstone && !v.Expired(now) {

@@ -7,7 +7,7 @@ import (
 
 const (
 	logicalCounterBits = 16
-	maxHLCMillis       = 1<<48 - 1
+	maxHLCMillis       = 1<<48 - 1 // highest Unix time, in milliseconds, that an HLC can hold
 )
 
 // HLC is a hybrid logical clock timestamp. The upper 48 bits hold Unix milliseconds, and the lower

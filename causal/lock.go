@@ -30,7 +30,8 @@ type TransactionMeta struct {
 	// collection find changed items by timestamp. They need this field because locking does not
 	// change the version's dot.
 	Changed HLC
-	// Written reports that a transaction wrote the version.
+	// Written is true if a transaction created this version, and false if transactions have only
+	// locked it.
 	Written bool
 	// Lock is nil if the item is unlocked.
 	Lock *Lock
@@ -62,7 +63,8 @@ func (v *Version) IsPlaceholder() bool { return v.Paxos != nil && v.Tombstone &&
 
 // AcquireLock returns s with the lock l added. s must be an unlocked linearizable item, and d.HLC
 // is the time of locking. If s has no version, a tombstone with dot d holds the lock. An expired
-// value also becomes a tombstone (see [RecordRejection]). The caller must assign a ballot.
+// value also becomes a tombstone (see [RecordRejection]). The caller must set the result's Paxos
+// ballot with [State.WithBallot].
 func AcquireLock(s State, d Dot, l *Lock) State {
 	return RecordRejection(s, d, RequestID{}).withTransaction(d.HLC, s.Transaction().Written, l)
 }
@@ -74,7 +76,7 @@ func ReleaseLock(s State, now HLC) State { return s.withTransaction(now, s.Trans
 // ApplyLock unlocks the item s after its transaction has committed, and returns the new state. The
 // lock's pending write, if any, becomes a version with the dot d. That version's request ID is
 // Lock.Attempt, so that a delayed request for the same lock is recognized as a duplicate. The
-// caller must assign a ballot.
+// caller must set the result's Paxos ballot with [State.WithBallot].
 func ApplyLock(s State, d Dot) State {
 	l := s.Lock()
 	w := l.Pending
@@ -86,6 +88,8 @@ func ApplyLock(s State, d Dot) State {
 	return s.withTransaction(d.HLC, true, nil)
 }
 
+// withTransaction returns s with its version's [TransactionMeta] replaced by the given values. A
+// nil l leaves the item unlocked.
 func (s State) withTransaction(now HLC, written bool, l *Lock) State {
 	return s.updatePaxosMeta(func(o *PaxosMeta) { o.Transaction = &TransactionMeta{now, written, l} })
 }
@@ -116,6 +120,7 @@ func (t *TransactionMeta) lockKind() byte {
 	return lockKindPut
 }
 
+// size returns the encoded size of t in bytes.
 func (t *TransactionMeta) size() int {
 	n, kind := hlcSize+2, t.lockKind()
 	if kind >= lockKindCheck {

@@ -16,13 +16,14 @@ const (
 	OverwriteUnknown
 )
 
-// ClassifyOverwrite reports whether winner had seen loser. Both are versions of one last-write-wins
-// item, and loser has the lower dot. The history of winner must not have been purged.
+// ClassifyOverwrite reports whether the winning write was made with knowledge of the losing write.
+// Both arguments are versions of one last-write-wins item, and the loser has the lower dot. The
+// winner's causal history must not have been purged.
 //
-// discarded identifies the overwritten write, and is normally the dot of loser. The exception is
-// when winner and loser are two attempts of the same write. The later attempt may have overwritten
-// a third write that the earlier attempt had not seen. discarded then holds only the timestamp of
-// that third write.
+// The returned dot identifies the overwritten write, and is normally loser.Dot. The exception is
+// when the two versions are attempts of the same write. The later attempt may have overwritten a
+// third write that the earlier attempt had not seen. The returned dot then holds only the timestamp
+// of that third write.
 func ClassifyOverwrite(winner, loser *Version) (_ Overwrite, discarded Dot) {
 	id, history := loser.RequestID, winner.Past.requestIDs
 	switch {

@@ -17,7 +17,8 @@ const (
 	// wins over a concurrent delete. Users know this policy as "merge". It is meant for sets and
 	// maps.
 	AddWins
-	// Counter stores versions as Siblings does, and readers see their [CounterValue].
+	// Counter stores versions as Siblings does, and readers see one number computed from all of
+	// them (see [CounterValue]).
 	Counter
 )
 
@@ -73,7 +74,8 @@ func Merge(p Policy, a, b State) State {
 	return out
 }
 
-// survivor is a version that the merge keeps. otherCopy is set if both sides have the version.
+// survivor is a version that the merge keeps. If both merged states have the version, v and
+// otherCopy point to the two copies. Otherwise otherCopy is nil.
 type survivor struct{ v, otherCopy *Version }
 
 // mergeSiblings merges a and b, keeping all concurrent versions. It first selects the surviving
@@ -144,8 +146,8 @@ func compareFirstDots(a, b []Version) int {
 	return a[0].Dot.Compare(b[0].Dot)
 }
 
-// survivesMerge reports whether merging the states local and other keeps v. The version v must be
-// present in local and absent from other.
+// survivesMerge reports whether a merge keeps v, a version that the local state has and the other
+// state lacks.
 func survivesMerge(v *Version, local, other State) bool {
 	if other.hasPurged(v, local) {
 		return false
@@ -160,17 +162,16 @@ func survivesMerge(v *Version, local, other State) bool {
 }
 
 // hasPurged reports whether the replica with state s must have replaced v and then purged the
-// evidence. The version v is present in the state local and absent from s. Two conditions must
-// hold:
+// evidence. The local state has v, and s does not. Two conditions must hold:
 //   - v is at or below the GC threshold of s.
-//   - The low watermark of local is below that threshold, so local may have missed the write that
-//     replaced v.
+//   - The local low watermark is below that threshold, so the local replica may have missed the
+//     write that replaced v.
 func (s State) hasPurged(v *Version, local State) bool {
 	return v.gcTimestamp() <= s.PurgeLevel && local.Floor < s.PurgeLevel
 }
 
-// survivesGC reports whether v, a version of the state local, passes a merge's garbage collection
-// check. It returns false if the replica with the state other must have overwritten or deleted v
+// survivesGC reports whether v, a version in the local state, passes a merge's garbage collection
+// check. The check fails if the other replica lacks v because it must have overwritten or deleted v
 // and then purged the evidence (see hasPurged).
 func survivesGC(v *Version, local, other State) bool {
 	return !other.hasPurged(v, local) || indexOfDot(other.Versions, v.Dot) >= 0
@@ -185,8 +186,9 @@ func indexOfDot(vs []Version, d Dot) int {
 	return i
 }
 
-// mergeKeepingHighest keeps the highest version, according to compare, that neither side has
-// purged.
+// mergeKeepingHighest merges a and b under a policy that keeps only one version. It ignores
+// versions that either replica has purged, and keeps the one that the compare function ranks
+// highest.
 func mergeKeepingHighest(a, b State, compare func(a, b *Version) int) []Version {
 	va, vb := highestSurvivor(a, b), highestSurvivor(b, a)
 	switch c := compareNullable(va, vb, compare); {
@@ -207,8 +209,8 @@ func mergeKeepingHighest(a, b State, compare func(a, b *Version) int) []Version 
 	return []Version{v}
 }
 
-// highestSurvivor returns the highest version in the state local, skipping versions that were
-// purged in the state other. It returns nil if none remains.
+// highestSurvivor returns the local state's version with the highest dot, skipping versions that
+// the other replica has replaced and purged. It returns nil if none remains.
 func highestSurvivor(local, other State) *Version {
 	for i := len(local.Versions) - 1; i >= 0; i-- {
 		if survivesGC(&local.Versions[i], local, other) {
@@ -226,6 +228,8 @@ func compareBallots(a, b *Version) int {
 	return a.ballot().Compare(b.ballot())
 }
 
+// compareNullable orders two versions with the given function. Either may be nil, which sorts
+// first.
 func compareNullable(a, b *Version, compare func(a, b *Version) int) int {
 	switch {
 	case a == nil && b == nil:

@@ -29,8 +29,9 @@ type Write struct {
 // Mint creates a version from the write w. The version's dot consists of the writer ID a and the
 // timestamp h. Mint returns s merged with the new version, and the version itself.
 //
-// The result keeps the watermarks of s. The merge ignores them, because a new write is always above
-// them. Mint uses them only to prune old version vector entries (see compact).
+// The result keeps the watermarks of s. A new write is always later than the watermarks, so they
+// play no part in merging the new version into s. Mint uses the watermarks only to prune old
+// version vector entries (see compact).
 //
 // The caller must hold the item's lock and ensure that:
 //

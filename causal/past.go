@@ -25,7 +25,8 @@ func NewPast(vector []Dot, replaced []RequestID) Past {
 	return normalizePast(slices.Clone(vector), slices.Clone(replaced))
 }
 
-// normalizePast is like NewPast, but modifies and retains its arguments.
+// normalizePast builds a causal history by sorting and deduplicating the given dots and request
+// IDs. Unlike NewPast, it modifies and retains the slices.
 func normalizePast(vector []Dot, replaced []RequestID) Past {
 	slices.SortFunc(vector, func(a, b Dot) int {
 		return cmp.Or(cmp.Compare(a.Actor, b.Actor), cmp.Compare(b.HLC, a.HLC))
@@ -47,6 +48,7 @@ func (p Past) Covers(d Dot) bool {
 	return found && p.vector[i].HLC >= d.HLC
 }
 
+// compareActor compares the writer ID of d with a, for binary search in a version vector.
 func compareActor(d Dot, a Actor) int { return cmp.Compare(d.Actor, a) }
 
 // HasRequestID reports whether p contains id. It returns false for the zero ID.
@@ -126,7 +128,7 @@ func vectorIncludes(a, b []Dot) bool {
 	return len(b) == 0
 }
 
-// requestIDsInclude is like vectorIncludes for sorted request IDs.
+// requestIDsInclude reports whether list a contains every ID in list b. Both must be sorted.
 func requestIDsInclude(a, b []RequestID) bool {
 	if len(b) > len(a) {
 		return false

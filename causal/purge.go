@@ -8,8 +8,8 @@ import (
 // PurgeBefore returns the purge cutoff: tombstones and causal histories up to this timestamp may be
 // purged. gcThreshold is the tombstone GC threshold, and offset is the maximum clock offset.
 //
-// The cutoff trails gcThreshold by RetryWindow plus offset. Suppose that a write is deleted and
-// then retried, which is possible for RetryWindow. The retry can get a later dot than the
+// The cutoff trails gcThreshold by RetryWindow plus offset. A client may retry a write for
+// RetryWindow, even if the item was deleted in the meantime. The retry can get a later dot than the
 // tombstone. The margin ensures that this dot is also below gcThreshold, so a merge drops the retry
 // even after the tombstone is purged.
 func PurgeBefore(gcThreshold HLC, offset time.Duration) HLC {
@@ -25,8 +25,8 @@ func PurgeBefore(gcThreshold HLC, offset time.Duration) HLC {
 // gcThreshold. Otherwise it removes only the version's causal history. Purge returns s and false if
 // there is nothing to remove.
 //
-// A history is removed as a whole, based on its version's timestamp, because a partial history
-// would no longer cover the versions that it replaced.
+// A partly removed history would no longer cover all the replaced versions. Purge therefore removes
+// a history as a whole, once the version that holds it is old enough.
 func Purge(s State, gcThreshold, cutoff HLC) (State, bool) {
 	if cutoff == 0 ||
 		!slices.ContainsFunc(s.Versions, func(v Version) bool { return v.hasGarbage(gcThreshold, cutoff) }) {

@@ -72,17 +72,18 @@ var noValueDot = Dot{HLC: 1}
 func AbsentContext() Past { return NewPast([]Dot{noValueDot}, nil) }
 
 // SawValue reports whether p, the context of a linearizable item, was returned by a read that found
-// a value. If the item then turns out to have no version, it was deleted or expired after that read
-// and has been purged.
+// a value. This distinguishes two cases for an item that now has no version. If SawValue is true,
+// the value was deleted or expired after the read, and was then purged. Otherwise, the reader saw
+// no value either.
 func (p Past) SawValue() bool { return !p.IsZero() && !p.Covers(noValueDot) }
 
 // retryWindowStart returns the timestamp, in Unix milliseconds, of the oldest request ID that may
-// still be retried at now.
+// still be retried at the given time.
 func retryWindowStart(now HLC) int64 { return now.Millis() - RetryWindow.Milliseconds() }
 
 // ApplyRegisterWrite returns the state of the linearizable item s after the write w with dot d. The
-// write replaces the current version regardless of w.Context. The fencing token becomes the greater
-// of fence and the current token.
+// write replaces the current version regardless of w.Context. The item's fencing token is raised to
+// the fence argument, if that is higher.
 //
 // The caller must meet the preconditions of [Mint], using [State.LookupRequest] instead of
 // FindRequest, and must assign a ballot with [State.WithBallot].
@@ -107,8 +108,8 @@ func ApplyRegisterWrite(s State, d Dot, w Write, fence HLC) State {
 // RecordRejection returns s with id added to its rejected request IDs. The caller must assign a
 // ballot with [State.WithBallot]. The value and dot are unchanged, so conditions that refer to the
 // current version still hold. If s has no version, a tombstone with dot d records the ID. A value
-// that has expired by d becomes a tombstone, so that a node with a slower clock cannot return it
-// again.
+// that has expired by d.HLC becomes a tombstone, so that a node with a slower clock cannot return
+// it again.
 func RecordRejection(s State, d Dot, id RequestID) State {
 	v := Version{Dot: d, Tombstone: true}
 	if len(s.Versions) > 0 {

@@ -9,8 +9,8 @@ import (
 
 // Version is a value or a tombstone, together with its causal history.
 type Version struct {
-	Dot  Dot
-	Past Past
+	Dot  Dot  // unique ID of the version: its writer ID and timestamp
+	Past Past // causal history: the writes that this version replaces
 	// RequestID identifies the write across retries. If it is zero, retries are not deduplicated.
 	RequestID RequestID
 	// Tombstone marks a delete. A tombstone has no value.
@@ -26,8 +26,8 @@ type Version struct {
 	Paxos *PaxosMeta
 }
 
-// replacesWithoutTiebreak is like Replaces, but does not break ties between two versions whose
-// causal histories each include the other.
+// replacesWithoutTiebreak reports whether v's causal history includes o, or v is a later attempt of
+// the same request. Unlike Replaces, it can be true in both directions.
 func (v *Version) replacesWithoutTiebreak(o *Version) bool {
 	if v.Past.Covers(o.Dot) {
 		return true
@@ -59,7 +59,7 @@ func (v *Version) Replaces(o *Version) bool {
 // replaces another. A State is immutable by convention, and the zero value represents an item that
 // was never written.
 type State struct {
-	Versions []Version
+	Versions []Version // the item's concurrent versions (siblings)
 	// Floor is the low watermark: every write up to this timestamp is in Versions or has been
 	// replaced. Zero guarantees nothing.
 	Floor HLC
@@ -139,8 +139,8 @@ func (s State) FindRequest(id RequestID) (v *Version, known bool) {
 //
 // If s already knows id, the write is a retry, and must not replace writes made after its first
 // attempt. The result is then only the history of the first attempt's version, or of the version
-// that replaced it. This matters if the retry's coordinator missed the first attempt and creates
-// the version again.
+// that replaced it. The retry's coordinator may have missed the first attempt, and then creates the
+// version again. With the full context of s, that version would overwrite the later writes.
 func (s State) OverwriteContext(id RequestID) Past {
 	v, known := s.FindRequest(id)
 	switch {

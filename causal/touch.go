@@ -34,9 +34,9 @@ type TTLUpdate struct {
 func (r *TTLUpdate) IsTouch() bool { return r != nil && r.TouchOnly }
 
 // Touch changes the expiration time of the versions of s that are live at time h. They then expire
-// at h plus ttl, or never if ttl is 0. If the list named only is not empty, Touch skips versions
-// whose dots are not in that list. It returns the new state and the last version that it changed.
-// If it changed none, it returns s and nil.
+// at h plus ttl, or never if ttl is 0. If a nonempty list of dots is given, Touch changes only the
+// versions with those dots. It returns the new state and the last version that it changed. If it
+// changed none, it returns s and nil.
 //
 // h must be above s.MaxHLC(), and s must not be an item of a linearizable bucket.
 func Touch(s State, only []Dot, h HLC, ttl time.Duration) (State, *Version) {
@@ -72,9 +72,9 @@ func (v *Version) copyLaterTTLUpdate(other *Version) {
 	}
 }
 
-// WithTouches returns s with the TTL updates (see [Touch]) found in copies. A version of s is
-// updated if copies holds a version with the same dot and a later TTL update. Unlike [Merge],
-// WithTouches never adds or removes a version.
+// WithTouches returns s with the TTL updates (see [Touch]) found in the given versions. A version
+// of s is updated if the list holds a version with the same dot and a later TTL update. Unlike
+// [Merge], WithTouches never adds or removes a version.
 func (s State) WithTouches(copies []Version) State {
 	if len(copies) > 0 {
 		s.Versions = slices.Clone(s.Versions)
@@ -97,7 +97,7 @@ func (s State) LastTouched() (h HLC) {
 
 // RemainingTTL returns the time from h until the last live value of s expires, or 0 if some live
 // value never expires. A write at h with this TTL keeps the item's expiration time. If s has no
-// live value at h, the result is the parameter initial.
+// live value at h, RemainingTTL returns the given initial TTL.
 func (s State) RemainingTTL(h HLC, initial time.Duration) time.Duration {
 	var latestExpiry HLC
 	for i := range s.Versions {

@@ -1,6 +1,6 @@
 package causal
 
-// View returns s as clients see it at the time now. Under AddWins and Counter, the result has at
+// View returns s as clients see it at the given time. Under AddWins and Counter, the result has at
 // most one version. If the item has no value, that version is a tombstone or has expired. Under the
 // other policies, the result is s itself. View fails with [ErrMalformed] if a counter cannot be
 // decoded.
