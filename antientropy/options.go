@@ -69,10 +69,10 @@ type SharedGroup struct {
 
 // SyncPlan lists all the buckets and partitions that two nodes both own at an epoch.
 type SyncPlan struct {
-	Epoch uint64
+	Epoch uint64 // ring epoch from which the plan was computed
 	// PartitionBits is log2 of the number of partitions. It is at most storage.LeafBits.
 	PartitionBits int
-	Groups        []SharedGroup
+	Groups        []SharedGroup // one entry per replication group in which the nodes share data
 }
 
 // Peer is the transport to other owners. Blocking methods return promptly once ctx is done.

@@ -18,7 +18,8 @@ type Rebuild struct {
 type rebuildSource struct {
 	// lowWatermark is the owner's low watermark from before the sync.
 	lowWatermark causal.HLC
-	// trusted is false if the owner was rebuilding too. Its watermark is then ignored.
+	// trusted is false if the owner was rebuilding too. Such an owner may lack writes, so
+	// FinalWatermarks ignores its low watermark.
 	trusted bool
 }
 

@@ -22,7 +22,7 @@ type Responder struct {
 	Store Store
 	// Plan lists the buckets and partitions that both nodes own at the request's epoch.
 	Plan         SyncPlan
-	StaleHandler StaleHandler
+	StaleHandler StaleHandler // notified if a local replica may have missed a delete
 }
 
 // findGroup returns the replication group that req refers to. It fails unless both nodes own all
@@ -181,6 +181,8 @@ func (a Responder) CompareItems(ctx context.Context, req *pb.CompareItems) (*pb.
 	return reply, nil
 }
 
+// missingHashes returns the peer's item hashes that matched no local item. found[h] is true if hash
+// h matched.
 func missingHashes(hashes []uint64, found map[uint64]bool) []uint64 {
 	var out []uint64
 	for _, h := range hashes {
@@ -272,7 +274,8 @@ func isCorrupt(err error) bool {
 	return ok
 }
 
-// decodeKey decodes an item key and verifies that its token matches its partition key.
+// decodeKey decodes an item key and verifies that the ring token stored in the key is the hash of
+// the key's bucket and partition key.
 func decodeKey(key []byte) (storage.Key, error) {
 	k, err := storage.DecodeLeafItemKey(key)
 	if err != nil {
@@ -310,7 +313,7 @@ func Ints(in []uint32) []int {
 	return out
 }
 
-// Uint32s is the inverse of Ints.
+// Uint32s converts partition or Merkle node numbers to their wire type.
 func Uint32s(in []int) []uint32 {
 	out := make([]uint32, len(in))
 	for i, v := range in {

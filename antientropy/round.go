@@ -25,17 +25,17 @@ type RoundParticipants struct {
 // partitions to sync. All the partitions belong to one replication group.
 type OwnerPair struct {
 	A, B       ring.NodeID // A has the lower ID
-	Group      int
-	Partitions []int // ascending
+	Group      int         // replication group
+	Partitions []int       // partition numbers in ascending order
 }
 
 // WatermarkUpdate tells one owner which low watermarks to advance. The update is valid only if the
 // owner has not restarted during the round. A restart changes the owner's process ID, so the owner
 // checks that its ID still equals ProcessID.
 type WatermarkUpdate struct {
-	Node      ring.NodeID
+	Node      ring.NodeID // the owner that receives the update
 	ProcessID uint64
-	Parts     []GroupPartition
+	Parts     []GroupPartition // the owner's partitions for which the round succeeded
 	// GCThresholds[i] is the new GC threshold of Parts[i]. Thresholds are never lowered.
 	GCThresholds []causal.HLC
 }
@@ -48,7 +48,7 @@ type WatermarkUpdate struct {
 type Round struct {
 	// LowWatermark is the timestamp to which a successful round advances the low watermarks.
 	LowWatermark causal.HLC
-	partitions   []*partitionState
+	partitions   []*partitionState // progress of each partition that the round covers
 	// requestedPartitions lists, for each coordinator, the partitions in the CloseTimestamp request
 	// sent to it. The coordinator's reply refers to partitions by their index in this list.
 	requestedPartitions map[ring.NodeID][]*partitionState
@@ -126,6 +126,8 @@ func (r *Round) PartitionsToClose(id ring.NodeID) []GroupPartition {
 	return out
 }
 
+// partitionsCoordinatedBy returns the round's partitions that list node id among their
+// coordinators.
 func (r *Round) partitionsCoordinatedBy(id ring.NodeID) []*partitionState {
 	var out []*partitionState
 	for _, p := range r.partitions {
@@ -136,6 +138,7 @@ func (r *Round) partitionsCoordinatedBy(id ring.NodeID) []*partitionState {
 	return out
 }
 
+// failf marks the watermark round as failed for this partition. Only the first reason is kept.
 func (p *partitionState) failf(format string, args ...any) {
 	if p.failure == "" {
 		p.failure = fmt.Sprintf(format, args...)
@@ -228,8 +231,8 @@ func (r *Round) failUnlessAllClosed(p *partitionState) {
 }
 
 // OnSynced records the result of the anti-entropy session between a pair of owners. The session
-// must have started after the call to PairsToSync. unresolved lists the partitions in which an item
-// could not be repaired.
+// must have started after the call to PairsToSync. The unresolved argument lists the partitions in
+// which an item could not be repaired.
 func (r *Round) OnSynced(pair OwnerPair, unresolved []uint32, err error) {
 	isUnresolved := toSet(unresolved)
 	for _, p := range r.partitions {
@@ -247,9 +250,10 @@ func (r *Round) OnSynced(pair OwnerPair, unresolved []uint32, err error) {
 	}
 }
 
-// FailIfRestarted checks a coordinator after all anti-entropy sessions have finished. process is
-// the coordinator's current process ID, which changes on every restart. If the coordinator has
-// restarted or is unreachable, the round fails for all of that coordinator's partitions.
+// FailIfRestarted checks a coordinator after all anti-entropy sessions have finished. The process
+// argument is the coordinator's current process ID, which changes on every restart. If the
+// coordinator has restarted or is unreachable, the round fails for all of that coordinator's
+// partitions.
 func (r *Round) FailIfRestarted(id ring.NodeID, name string, process uint64, err error) {
 	for _, p := range r.partitionsCoordinatedBy(id) {
 		switch {

@@ -23,7 +23,7 @@ import (
 // partition's first reachable owner leads its rounds.
 type RoundAssignment struct {
 	Epoch uint64
-	Parts []RoundParticipants
+	Parts []RoundParticipants // the partitions, each with the nodes that take part in its rounds
 }
 
 // RoundPeer sends the requests of a watermark round to any node, including the local one. All
@@ -83,10 +83,11 @@ type RoundLeader struct {
 	mu sync.Mutex
 	// nextDue holds the time of the next round for each partition that this node leads.
 	nextDue map[GroupPartition]time.Time
-	// requestedRoundTime is the time for which ScheduleAllAt last requested a round of all
-	// partitions. If a partition's round starts earlier, the partition is due again at this time.
+	// requestedRoundTime is the time last passed to ScheduleAllAt, which requests a watermark round
+	// for every partition at that time. A round that starts earlier does not satisfy the request,
+	// so its partitions become due again at requestedRoundTime.
 	requestedRoundTime time.Time
-	failures           map[GroupPartition]RoundFailure
+	failures           map[GroupPartition]RoundFailure // partitions whose last round failed
 	stats              RoundStats
 	// wake signals Run to check for due partitions. It has capacity 1.
 	wake chan struct{}
@@ -94,8 +95,8 @@ type RoundLeader struct {
 
 // RoundFailure describes why a partition's watermark rounds are failing.
 type RoundFailure struct {
-	Count  int // consecutive failures
-	Reason string
+	Count  int    // consecutive failures
+	Reason string // why the latest round failed
 }
 
 // RoundStats counts the watermark rounds that this node has led since startup. A round covers many
@@ -257,9 +258,9 @@ func (r *RoundLeader) runRound(ctx context.Context, assignment RoundAssignment) 
 	r.reschedule(assignment, start, round.Failures())
 }
 
-// fanOut invokes call for each node, with bounded concurrency. Each invocation returns a callback.
-// When all invocations have returned, fanOut runs the callbacks one by one on the calling
-// goroutine, so the callbacks need no locking.
+// fanOut invokes the given function once per node, with bounded concurrency. Each invocation
+// returns a callback. When all invocations have returned, fanOut runs the callbacks one by one on
+// the calling goroutine, so the callbacks need no locking.
 func fanOut(ids []ring.NodeID, call func(ring.NodeID) func()) {
 	callbacks := make([]func(), len(ids))
 	var g errgroup.Group

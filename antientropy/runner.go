@@ -43,7 +43,7 @@ type peerSchedule struct {
 // Stats holds cumulative counters since startup. Most are sums of the per-session results in
 // pb.CompareResponse.
 type Stats struct {
-	Sessions, FailedSessions uint64
+	Sessions, FailedSessions uint64 // anti-entropy sessions that this node initiated, and those that failed
 	// These fields count the partitions compared, the partitions and Merkle leaves that differed,
 	// and the local items compared.
 	Partitions, DifferingPartitions, Leaves, Items uint64
@@ -98,8 +98,9 @@ func (r *Runner) Run(ctx context.Context) {
 // runScheduled syncs the partitions that have not been synced with the peer recently.
 func (r *Runner) runScheduled(ctx context.Context, id ring.NodeID) error {
 	// Skip partitions that were synced since the previous scheduled session, for example by a
-	// watermark round. With 5% jitter, that session was at least 19/20 of the interval ago, so the
-	// partitions that only it synced are not skipped.
+	// watermark round. The previous scheduled session must not itself cause a skip. The interval
+	// has 5% jitter, so that session ran at least 19/20 of an interval ago. Look back only that
+	// far.
 	since := r.opts.Now().Add(-r.opts.Interval * 19 / 20)
 	for _, shared := range r.opts.Planner.Plan(id).Groups {
 		unsynced := r.unsyncedSince(id, shared, since)
@@ -134,8 +135,9 @@ func (r *Runner) unsyncedSince(id ring.NodeID, shared SharedGroup, since time.Ti
 	return unsynced
 }
 
-// markSynced records the sync time of every partition in scope, except those listed in unresolved,
-// which may still differ.
+// markSynced records the sync time of every partition in scope, so that the next scheduled session
+// can skip it. Partitions in the unresolved list are not recorded, because their replicas may still
+// differ.
 func (r *Runner) markSynced(id ring.NodeID, plan SyncPlan, scope Scope, start time.Time, unresolved []uint32) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -190,6 +192,7 @@ func (r *Runner) duePeers() []ring.NodeID {
 	return due
 }
 
+// random returns a random 63-bit number. The caller must not hold mu.
 func (r *Runner) random() uint64 {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -208,6 +211,8 @@ func (r *Runner) Sync(ctx context.Context, id ring.NodeID, scope Scope) (*pb.Com
 	return r.runSession(ctx, id, scope, false)
 }
 
+// runSession runs one anti-entropy session with peer id and records the result. If the scheduled
+// flag is set, the session stops when the daily window for background repair closes.
 func (r *Runner) runSession(
 	ctx context.Context, id ring.NodeID, scope Scope, scheduled bool,
 ) (*pb.CompareResponse, error) {

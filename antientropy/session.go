@@ -52,7 +52,8 @@ func (s Scope) selectPartitions(shared SharedGroup) []int {
 }
 
 // exceedsPlan reports whether the scope requires a partition that the two nodes do not both own,
-// according to plan. Only a scope with Group set requires all of its partitions.
+// according to plan. If s.Group is zero, the result is always false, because the session then skips
+// unshared partitions.
 func (s Scope) exceedsPlan(plan SyncPlan) bool {
 	if s.Group == 0 {
 		return false
@@ -67,10 +68,10 @@ func (s Scope) exceedsPlan(plan SyncPlan) bool {
 // session is the initiator's state for one anti-entropy session with another owner.
 type session struct {
 	opts            *Options
-	concurrencySlot *budget.SessionSlot
+	concurrencySlot *budget.SessionSlot // this session's permit under the limit on concurrent sessions
 	peer            ring.NodeID
-	plan            SyncPlan
-	scope           Scope
+	plan            SyncPlan // all buckets and partitions that both nodes own
+	scope           Scope    // the part of the plan that this session compares
 	// partitionStartOffset is a random number that selects which differing partition is repaired first. If
 	// several nodes repair the same replica, they therefore start at different partitions.
 	partitionStartOffset uint64
@@ -105,6 +106,8 @@ func (sess *session) run(ctx context.Context) error {
 // a reply, so it would otherwise be mistaken for "no differences".
 var errReplyMismatch = fmt.Errorf("%w: the reply does not match the request", ErrInvalidMessage)
 
+// syncPartitions compares the Merkle roots of the given partitions with the peer's roots in one
+// request, and then syncs each partition that differs.
 func (sess *session) syncPartitions(ctx context.Context, shared SharedGroup, partitions []int) error {
 	if err := sess.yield(ctx); err != nil {
 		return err
@@ -188,7 +191,8 @@ func (sess *session) syncPartition(ctx context.Context, shared SharedGroup) erro
 	return nil
 }
 
-// leafSpan is an inclusive range of adjacent Merkle tree leaves, of which numDiffering differ.
+// leafSpan is an inclusive range of adjacent Merkle tree leaves. numDiffering counts the leaves in
+// the range whose hashes differ between the two replicas.
 type leafSpan struct{ first, last, numDiffering int }
 
 // coalesceLeaves groups the sorted indexes of differing Merkle tree leaves into ranges. It joins
@@ -367,8 +371,8 @@ func (sess *session) fetchItems(
 			// The local clock rejected the item's timestamp. Skip this item, but keep the others.
 			sess.Refused++
 			sess.markUnresolved()
-			// Without this flag, reconcile could conclude that the peer lacks the skipped item
-			// because it purged the item's tombstone, and drop the local versions.
+			// Mark the reply as incomplete. Otherwise, reconcile could mistake the skipped item for
+			// one that the peer has deleted and purged, and would drop the local versions.
 			resp.Damaged = true
 		default:
 			items = append(items, decoded)
@@ -381,6 +385,7 @@ func (sess *session) fetchItems(
 	return resp, items, nil
 }
 
+// policy returns a bucket's conflict policy, or false if the bucket is not in s.
 func (s SharedGroup) policy(bucket uint64) (causal.Policy, bool) {
 	for i, b := range s.Buckets {
 		if b == bucket {
@@ -390,7 +395,7 @@ func (s SharedGroup) policy(bucket uint64) (causal.Policy, bool) {
 	return 0, false
 }
 
-// newMerge returns the merge that applies state s to the item with the given key.
+// newMerge returns a request to merge state s into the item with the given key.
 func (sess *session) newMerge(shared SharedGroup, key []byte, s causal.State) storage.MergeRequest {
 	k, _ := decodeKey(key) // the key is local or was validated by fetchItems
 	policy, _ := shared.policy(k.Bucket)
@@ -491,6 +496,8 @@ func keysMissingOnPeer(local []storage.LeafItem, resp *pb.CompareItemsReply) (ke
 	return keys
 }
 
+// push sends items to the peer, which merges them. Their total size in bytes is charged to the
+// repair rate limit.
 func (sess *session) push(ctx context.Context, items []storage.MergeRequest, size int) error {
 	if len(items) == 0 {
 		return nil

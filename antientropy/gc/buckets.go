@@ -55,7 +55,7 @@ func NewBucketReaper(o ReaperOptions) *BucketReaper { return &BucketReaper{opts:
 type dropProgress struct {
 	// passes counts the completed deletion passes, up to numDropPasses.
 	passes       int
-	nextPassTime time.Time
+	nextPassTime time.Time // earliest time at which the next deletion pass may start
 }
 
 // RunDataDeletion deletes the local data of dropped buckets, including those dropped before a

@@ -23,7 +23,7 @@ type Purger struct {
 	wake chan struct{}
 
 	mu    sync.Mutex
-	total storage.PurgeStats
+	total storage.PurgeStats // item counts summed over all passes since startup
 }
 
 // NewPurger returns a Purger that is idle until Run is called.

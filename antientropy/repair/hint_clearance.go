@@ -22,13 +22,14 @@ import (
 // The record is not persisted. A new or restarted leader asks all members again, which is safe.
 type noHintConfirmations struct {
 	mu    sync.Mutex
-	epoch uint64
+	epoch uint64 // ring epoch in which the confirmations were received
 	// confirmedByPartition holds, for each partition, the members that have confirmed that they
 	// have no old hints. It covers only one ring epoch, which bounds its size.
 	confirmedByPartition map[antientropy.GroupPartition]map[ring.NodeID]bool
 }
 
-// resetLocked discards the state if it belongs to a different epoch. The caller must hold mu.
+// resetLocked discards the recorded confirmations if they belong to a different ring epoch. The
+// caller must hold mu.
 func (c *noHintConfirmations) resetLocked(epoch uint64) {
 	if c.epoch != epoch || c.confirmedByPartition == nil {
 		c.epoch, c.confirmedByPartition = epoch, make(map[antientropy.GroupPartition]map[ring.NodeID]bool)
@@ -36,9 +37,9 @@ func (c *noHintConfirmations) resetLocked(epoch uint64) {
 }
 
 // participants returns the nodes that must take part in a partition's watermark round. The eligible
-// coordinators always take part. holders lists all nodes that may hold acknowledged writes. After a
-// ring change, each holder also takes part until it confirms that it has no old hints (see
-// noHintConfirmations).
+// coordinators always take part. The holders argument lists all nodes that may hold acknowledged
+// writes. After a ring change, each holder also takes part until it confirms that it has no old
+// hints (see noHintConfirmations).
 func (c *noHintConfirmations) participants(
 	epoch *ring.Epoch, part antientropy.GroupPartition, holders []ring.NodeID,
 ) []ring.NodeID {
@@ -59,8 +60,8 @@ func (c *noHintConfirmations) participants(
 }
 
 // recordReply records a node's reply to the first step of a watermark round, in which it promises
-// to reject new writes up to a timestamp. hinted holds the indexes of the partitions for which the
-// node still has hints at or below that timestamp.
+// to reject new writes up to a timestamp. The hinted argument holds the indexes, within parts, of
+// the partitions for which the node still has hints at or below that timestamp.
 func (c *noHintConfirmations) recordReply(
 	epoch uint64, id ring.NodeID, parts []antientropy.GroupPartition, hinted []uint32,
 ) {

@@ -30,6 +30,8 @@ func (p sessionPeer) Call(
 	return p.opts.Peers.CallBulk(ctx, id, req)
 }
 
+// Push sends the items to node id, which merges them into its replicas. It returns one error per
+// item.
 func (p sessionPeer) Push(ctx context.Context, id ring.NodeID, items []storage.MergeRequest) []error {
 	errs := make([]error, len(items))
 	workers.ParallelFor(len(items), func(i int) {
@@ -44,6 +46,7 @@ func (p sessionPeer) Push(ctx context.Context, id ring.NodeID, items []storage.M
 	return errs
 }
 
+// Observe advances the local clock to a peer's timestamp h, or fails if h is too far in the future.
 func (p sessionPeer) Observe(h causal.HLC) error {
 	err := p.opts.Clock.Observe(h)
 	if err != nil {

@@ -24,10 +24,11 @@ const rebuildRetryInterval = 5 * time.Second
 // Rebuilder restores the local replicas that are marked as rebuilding.
 type Rebuilder struct {
 	opts     *Options
-	sessions *Sessions
+	sessions *Sessions // runs the anti-entropy sessions with the other owners
 }
 
-// NewRebuilder returns a Rebuilder that syncs through s and shares its options.
+// NewRebuilder returns a Rebuilder that uses s to run anti-entropy sessions, and has the same
+// options as s.
 func NewRebuilder(s *Sessions) *Rebuilder { return &Rebuilder{opts: s.opts, sessions: s} }
 
 // RebuildState tracks the running rebuilds for a ring of 2^PartitionBits partitions. It is reset

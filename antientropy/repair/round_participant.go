@@ -170,8 +170,8 @@ func (r *Rounds) AdvanceWatermarks(ctx context.Context, epoch uint64, m *pb.Rais
 				return
 			}
 			// gcThresholds[part] is the minimum of the low watermarks that the owners, including
-			// this node, reported in the round. It should therefore not exceed c.LowWatermark; the
-			// min is a safeguard.
+			// this node, reported in the round. It should therefore not exceed c.LowWatermark, but
+			// cap it as a safeguard.
 			c.GCThreshold = max(c.GCThreshold, min(gcThresholds[part], c.LowWatermark))
 			c.LowWatermark = max(c.LowWatermark, lowWatermark)
 		})

@@ -32,6 +32,7 @@ func (p roundPeer) sendCloseTimestamp(
 	return reply.GetAttest(), err
 }
 
+// CloseTimestamp asks node id to reject new writes with timestamps up to lowWatermark.
 func (p roundPeer) CloseTimestamp(
 	ctx context.Context, id ring.NodeID, epoch uint64, at, lowWatermark causal.HLC, parts []antientropy.GroupPartition,
 ) (*pb.AttestReply, error) {
@@ -48,12 +49,16 @@ func (p roundPeer) CloseTimestamp(
 	return reply, err
 }
 
+// ProcessID asks node id for its process ID, which changes on every restart. An empty Attest
+// request returns only that ID.
 func (p roundPeer) ProcessID(ctx context.Context, id ring.NodeID) (uint64, error) {
 	r := p.rounds
 	reply, err := p.sendCloseTimestamp(ctx, id, r.opts.State.Epoch().Number, &pb.Attest{})
 	return reply.GetProcess(), err
 }
 
+// Sync asks the owner pair.A, which may be this node, to run anti-entropy with pair.B. It returns
+// the partitions whose replicas may still differ.
 func (p roundPeer) Sync(ctx context.Context, pair antientropy.OwnerPair) ([]uint32, error) {
 	r := p.rounds
 	if pair.A == r.opts.Self {
@@ -76,6 +81,7 @@ func (p roundPeer) Sync(ctx context.Context, pair antientropy.OwnerPair) ([]uint
 	return reply.GetCompare().GetDoubtful(), err
 }
 
+// Advance asks the owner update.Node to raise its low watermarks and tombstone GC thresholds.
 func (p roundPeer) Advance(
 	ctx context.Context, epoch uint64, lowWatermark causal.HLC, update antientropy.WatermarkUpdate,
 ) error {

@@ -17,14 +17,14 @@ import (
 // the partition's first reachable owner. It also takes part in rounds led by other nodes.
 type Rounds struct {
 	opts                *Options
-	sessions            *Sessions
-	leader              *antientropy.RoundLeader
-	noHintConfirmations noHintConfirmations
-	lastEpoch           atomic.Pointer[observedEpoch]
+	sessions            *Sessions                     // runs the anti-entropy sessions that a round needs
+	leader              *antientropy.RoundLeader      // schedules and drives the rounds that this node leads
+	noHintConfirmations noHintConfirmations           // members that reported having no old hints to deliver
+	lastEpoch           atomic.Pointer[observedEpoch] // newest ring epoch, and when this node learned of it
 }
 
-// NewRounds returns a Rounds that syncs through s and shares its options. It leads no rounds until
-// Run is called.
+// NewRounds returns a Rounds that uses s to run anti-entropy sessions, and has the same options as
+// s. It leads no rounds until Run is called.
 func NewRounds(s *Sessions) *Rounds {
 	o := s.opts
 	r := &Rounds{opts: o, sessions: s}
@@ -73,12 +73,13 @@ func (r *Rounds) LedPartitions() (out []antientropy.GroupPartition) {
 // writeGracePeriod is how long a write can remain in flight after its request times out.
 const writeGracePeriod = 5 * time.Second
 
+// maxWriteDuration returns the longest time that a write can be in flight.
 func (r *Rounds) maxWriteDuration() time.Duration { return r.opts.RequestTimeout + writeGracePeriod }
 
-// NodeName implements antientropy.RoundCluster.
+// NodeName returns a node's display name.
 func (r *Rounds) NodeName(id ring.NodeID) string { return r.opts.Members.Name(id) }
 
-// MayBeUp implements antientropy.RoundCluster.
+// MayBeUp reports whether node id may be reachable, that is, it is not known to be down.
 func (r *Rounds) MayBeUp(id ring.NodeID) bool {
 	return id == r.opts.Self || r.opts.Members.Health(id) != coordinator.Down
 }
@@ -120,7 +121,7 @@ func (r *Rounds) ObserveEpoch() bool {
 
 // knewEpochBefore reports whether this node learned of epoch before h, the low watermark that a
 // watermark round proposes. If not, the round is unsafe. Until the node learned of the epoch, it
-// took part in writes that were routed with the previous ring, and a round at the new epoch may not
+// took part in writes that were routed with the previous ring. A round at the new epoch may not
 // include the nodes that acknowledged those writes.
 func (r *Rounds) knewEpochBefore(h causal.HLC, epoch uint64) bool {
 	seen := r.lastEpoch.Load()

@@ -23,8 +23,8 @@ import (
 // their Merkle trees and exchange the items that differ.
 type Sessions struct {
 	opts   *Options
-	peer   sessionPeer
-	runner *antientropy.Runner
+	peer   sessionPeer         // sends requests to other nodes
+	runner *antientropy.Runner // schedules and runs the sessions that this node initiates
 }
 
 // NewSessions returns a Sessions that schedules nothing until Run is called.
@@ -109,7 +109,8 @@ func (s *Sessions) CompareOnNode(
 	return reply.GetCompare(), toCompareError(s.opts.Members.Name(initiator), err)
 }
 
-// toCompareError converts the error of a session on the named node to an error for clients.
+// toCompareError converts the error of an anti-entropy session that ran on the named node to an
+// error for clients.
 func toCompareError(initiator string, err error) error {
 	if err == nil {
 		return nil
@@ -180,6 +181,7 @@ func (s *Sessions) HandleSession(ctx context.Context, from ring.NodeID, m *pb.Pe
 	return reply, err
 }
 
+// respond answers a peer's request to compare Merkle roots, inner tree nodes or items.
 func (s *Sessions) respond(ctx context.Context, from ring.NodeID, m *pb.PeerRequest) (*pb.PeerReply, error) {
 	responder := antientropy.Responder{Store: s.opts.Store, Plan: s.responderPlan(from),
 		StaleHandler: s.opts.Watermarks}

@@ -84,7 +84,8 @@ func (s *Sessions) fetchWatermarks(
 	return r, watermarks, nil
 }
 
-// FetchSharedWatermarks implements rollback.WatermarkFetcher.
+// FetchSharedWatermarks asks a peer for its watermarks of the partitions that both nodes own. It
+// implements rollback.WatermarkFetcher.
 func (s *Sessions) FetchSharedWatermarks(
 	ctx context.Context, id ring.NodeID,
 ) (*pb.ReadClaimsReply, []storage.Watermarks, error) {

@@ -49,10 +49,10 @@ type Options struct {
 	Self       ring.NodeID
 	Store      *storage.Store
 	Clock      *causal.Clock
-	State      *metadata.Manager
+	State      *metadata.Manager // provides the cluster metadata
 	Members    Members
 	Watermarks *watermark.Table
-	Listener   Listener
+	Listener   Listener // notified when a disk rollback is detected
 	// Ready is closed when the node starts serving.
 	Ready <-chan struct{}
 	// Stopping is canceled when the node starts to shut down.
@@ -78,10 +78,10 @@ type Detector struct {
 	rollbackSem chan struct{}
 
 	mu sync.Mutex
-	// reportedPosition is the evidence of a rollback: the highest clock bound and log position that
-	// peers recorded for this node. Each field stays zero unless a peer's record is ahead of the
-	// disk at startup. handledPosition is the value of reportedPosition that HandleRollback last
-	// processed.
+	// reportedPosition is the evidence of a disk rollback. Its clockBound and walPosition are the
+	// highest values that peers recorded for this node. A value is stored only if it exceeds the
+	// value on disk at startup, so both are zero if no rollback was detected. handledPosition is
+	// the value of reportedPosition that HandleRollback last processed.
 	reportedPosition, handledPosition nodePosition
 	// ownershipKnown is set once the node knows which partitions it owns. From then on, a detected
 	// rollback is handled immediately.
@@ -127,7 +127,8 @@ func (d *Detector) RecordLogPosition(id ring.NodeID, process, position uint64) {
 	d.peerLogPositions.record(id, process, position, d.isMember)
 }
 
-// PeerLogPosition returns the log position recorded for a member.
+// PeerLogPosition returns this node's record of the write-ahead log positions that a member has
+// reported.
 func (d *Detector) PeerLogPosition(id ring.NodeID) *pb.RememberedLog {
 	return d.peerLogPositions.recordedPosition(id)
 }
@@ -146,8 +147,8 @@ func (d *Detector) OnClockReport(reported causal.HLC) {
 }
 
 // CheckClockRollback reports whether there is a disk rollback that has not been handled yet. If so,
-// the caller must call HandleRollback. reported is this node's clock bound (its persisted timestamp
-// limit) as a member recorded it before this node restarted.
+// the caller must call HandleRollback. The argument is this node's clock bound (its persisted
+// timestamp limit) as a member recorded it before this node restarted.
 func (d *Detector) CheckClockRollback(reported causal.HLC) bool {
 	d.mu.Lock()
 	defer d.mu.Unlock()
@@ -265,8 +266,9 @@ func (d *Detector) saveConfirmations() {
 }
 
 // CheckWithPeers queries all live members for evidence of a disk rollback. Call it before serving.
-// A member that is unreachable now can still reveal a rollback later. Pings carry its record of how
-// far this node's disk had progressed, and anti-entropy carries its tombstone GC thresholds.
+// A member that is unreachable now can still reveal a rollback later. That member's pings carry its
+// record of how far this node's disk had progressed. Its anti-entropy messages carry its tombstone
+// GC thresholds.
 func (d *Detector) CheckWithPeers(ctx context.Context, peers WatermarkFetcher) {
 	d.mu.Lock()
 	d.ownershipKnown = true
@@ -281,6 +283,8 @@ func (d *Detector) CheckWithPeers(ctx context.Context, peers WatermarkFetcher) {
 	wg.Wait()
 }
 
+// checkWithPeer asks one member for evidence that this node's disk was rolled back, and starts a
+// rebuild of the local replicas that may have lost data.
 func (d *Detector) checkWithPeer(ctx context.Context, peers WatermarkFetcher, id ring.NodeID) {
 	reply, watermarks, err := peers.FetchSharedWatermarks(ctx, id)
 	if err != nil {
@@ -292,8 +296,9 @@ func (d *Detector) checkWithPeer(ctx context.Context, peers WatermarkFetcher, id
 		d.HandleRollback()
 	}
 	// Adopt the peer's closed timestamp (Attested), the time up to which it rejects new writes. A
-	// disk rollback may have lowered this node's own closed timestamp. The peer's value is at least
-	// as high as any that this node promised in a watermark round in which both took part.
+	// disk rollback may have lowered this node's own closed timestamp. All participants of a
+	// watermark round close the same timestamp, so the peer's value restores the promises that this
+	// node made in rounds with that peer.
 	if closed := causal.HLC(reply.GetAttested()); closed > d.opts.Store.WatermarkStore().ClosedTimestamp() &&
 		d.opts.Clock.Observe(closed) == nil {
 		if err := d.opts.Store.WatermarkStore().CloseTimestamp(ctx, closed); err != nil {

@@ -18,9 +18,9 @@ import (
 // confirms the startup position.
 type logPositions struct {
 	*peerPositions
-	// versionAtLastConfirmation is the value that the change counter peerPositions.version had when
-	// a peer last confirmed this node's log position. saveConfirmations skips its write if that
-	// version is already on disk.
+	// versionAtLastConfirmation lets saveConfirmations skip needless writes. Whenever a peer
+	// confirms this node's startup position, the change counter peerPositions.version is copied
+	// here. Once that version is on disk, all confirmations are durable.
 	versionAtLastConfirmation uint64
 }
 
@@ -59,9 +59,10 @@ func (l *logPositions) recordedPosition(id ring.NodeID) *pb.RememberedLog {
 // startPosition, the disk was rolled back, and the result is the recorded position. Otherwise the
 // member is marked as confirmed, and the result is 0.
 //
-// startPosition is this node's log position at startup, and process is its current process ID. If
-// this check never succeeded for the member after an earlier startup, it uses the lower of the two
-// startup positions, so that later writes cannot hide a rollback.
+// startPosition is this node's log position at startup, and process is its current process ID. The
+// member may also have an unconfirmed position from an earlier startup of this node. Writes made
+// since then have advanced the log and could hide a rollback, so the check uses the lower of the
+// two startup positions.
 func (l *logPositions) confirmOrDetectRollback(
 	id ring.NodeID, r *pb.RememberedLog, process, startPosition uint64,
 ) uint64 {
@@ -88,7 +89,8 @@ func (l *logPositions) confirmOrDetectRollback(
 }
 
 // confirmAll treats every member as having confirmed this node's log position at startup. It is
-// called once a rollback has been handled, which makes further reports of it irrelevant.
+// called after a rollback has been handled, so that other members' records do not cause the same
+// rollback to be detected again.
 func (l *logPositions) confirmAll() {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -101,11 +103,12 @@ func (l *logPositions) confirmAll() {
 }
 
 // saveConfirmations durably records which members have confirmed that this node's log was not
-// rolled back at startup. Concurrent calls share writes.
+// rolled back at startup. It does nothing if all confirmations are already on disk.
 //
-// It must finish before a member learns a new log position. Suppose that this node starts at
-// position 100, a member records 150, and this node restarts without having saved the confirmation.
-// It would compare 150 with the still unconfirmed 100, and detect a false rollback.
+// The save must finish before this node reports a new log position to the member. Suppose that this
+// node starts at position 100, a member records 150, and this node restarts without having saved
+// the confirmation. It would compare 150 with the still unconfirmed 100, and detect a false
+// rollback.
 func (l *logPositions) saveConfirmations(s *storage.Store) error {
 	l.mu.Lock()
 	confirmed := l.versionAtLastConfirmation

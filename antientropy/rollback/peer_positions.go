@@ -23,13 +23,13 @@ import (
 // rolled back, the member restarts with a lower value than the one recorded here. The values are
 // persisted so that they survive a cluster-wide power loss.
 type peerPositions struct {
-	metaKey            string // key of the storage metadata record
-	numPersistedFields int    // number of uint64 values that encode writes per member
-	changedCh          chan struct{}
-	// saveSem serializes saves, so that an older state never overwrites a newer one. Only its
-	// holder writes durableVersion, the latest version known to be on disk.
+	metaKey            string        // key of the storage metadata record
+	numPersistedFields int           // number of uint64 values that encode writes per member
+	changedCh          chan struct{} // wakes the goroutine that saves byNode to disk
+	// saveSem serializes saves, so that an older state never overwrites a newer one. Only the
+	// semaphore's holder may update durableVersion.
 	saveSem        chan struct{}
-	durableVersion atomic.Uint64
+	durableVersion atomic.Uint64 // value of the version field at the last fsynced save
 
 	mu      sync.Mutex
 	byNode  map[ring.NodeID]peerPosition // bounded by the number of members
@@ -47,12 +47,14 @@ func newPeerPositions(metaKey string, numFields int) *peerPositions {
 // peerPosition's processID, four supersededProcesses, maxSinceRestart and maxBeforeRestart.
 const numClockFields = 7
 
+// newPeerClockBounds returns an empty record of the peers' clock bounds (the persisted upper limits
+// on their timestamps).
 func newPeerClockBounds() *peerPositions { return newPeerPositions("node/remembered", numClockFields) }
 
 // peerPosition records the values reported by one member, before and since its last restart. The
 // value is a clock bound or a log position, and normally never decreases, even across restarts.
 type peerPosition struct {
-	processID           uint64
+	processID           uint64    // ID of the member's current process; changes on every restart
 	supersededProcesses [4]uint64 // earlier process IDs, most recent first
 	maxSinceRestart     uint64    // highest value reported by the member's current process
 	maxBeforeRestart    uint64    // highest value reported by earlier processes
@@ -64,8 +66,9 @@ type peerPosition struct {
 	unconfirmedStartPosition uint64
 }
 
-// advance returns pos updated with a value that the member reported. process identifies the
-// member's run, and changes on every restart. A late report from an earlier run is ignored.
+// advance returns pos updated with a value that the member reported. The process argument is the
+// member's process ID, which changes on every restart. A delayed report from before a restart is
+// ignored.
 func (pos peerPosition) advance(process, value uint64) peerPosition {
 	if slices.Contains(pos.supersededProcesses[:], process) {
 		return pos
@@ -112,6 +115,7 @@ func (p *peerPositions) get(id ring.NodeID) (pos peerPosition, known bool) {
 	return pos, known
 }
 
+// positionsFormatVersion is the first byte of an encoded peerPositions.
 const positionsFormatVersion = 1
 
 // encode returns the serialized p.byNode and the current value of the change counter p.version. The
@@ -135,7 +139,7 @@ func (p *peerPositions) encode() ([]byte, uint64) {
 // entrySize returns the encoded size of one member's entry.
 func (p *peerPositions) entrySize() int { return len(ring.NodeID{}) + 8*p.numPersistedFields }
 
-// decode is the inverse of encode.
+// decode parses the output of encode and returns the recorded position of each member.
 func (p *peerPositions) decode(b []byte) (map[ring.NodeID]peerPosition, error) {
 	if len(b) == 0 || b[0] != positionsFormatVersion || (len(b)-1)%p.entrySize() != 0 {
 		return nil, fmt.Errorf("invalid metadata record %s: its contents (%d bytes) do not match format version %d",
@@ -233,8 +237,8 @@ func (d *Detector) RunClockBoundSaver(ctx context.Context) {
 }
 
 // PeerClockBound returns the highest clock bound (persisted timestamp limit) that a member has
-// reported since its last restart. It returns 0 if process is not the member's latest known process
-// ID.
+// reported since its last restart. It returns 0 if the process argument is not the member's latest
+// known process ID.
 func (d *Detector) PeerClockBound(id ring.NodeID, process uint64) causal.HLC {
 	if pos, _ := d.peerClockBounds.get(id); pos.processID == process {
 		return causal.HLC(pos.maxSinceRestart)

@@ -103,8 +103,8 @@ func (s *Scrubber) quarantineCorrupt(ctx context.Context) (numQuarantined int) {
 	return numQuarantined
 }
 
-// repairAllDamaged tries to repair every damaged item. It returns the number that remain damaged
-// and the last error.
+// repairAllDamaged tries to repair every quarantined item. It returns the number of unrepaired
+// items and the last error.
 func (s *Scrubber) repairAllDamaged(ctx context.Context) (remaining int, lastErr error) {
 	for after := (*storage.Key)(nil); ; {
 		page, err := s.opts.Store.Quarantine().List(after, quarantinePageSize)
@@ -168,8 +168,9 @@ func (s *Scrubber) repairItem(ctx context.Context, key storage.Key) (bool, error
 }
 
 // convergeOwners reads an item from all the given owners and returns the merged state. It also
-// writes that state to each owner whose copy differs. This node may have had hints to send its own
-// record to those owners. The record is now corrupt, so these writes replace that hinted handoff.
+// writes that state to each owner whose copy differs. These writes take the place of hinted
+// handoff: this node may have had hints for those owners, but cannot deliver them because its own
+// record is corrupt.
 func (s *Scrubber) convergeOwners(
 	ctx context.Context, item causal.ItemKey, b *metadata.Bucket, epoch uint64, owners []ring.NodeID,
 ) (causal.State, error) {
@@ -211,7 +212,7 @@ func (s *Scrubber) convergeOwners(
 // by its own deadline. It returns the first error in the order of ids.
 func (s *Scrubber) callOwners(ids []ring.NodeID, action string, start func(i int, done func(error))) error {
 	type result struct {
-		i   int
+		i   int // index of the node in ids
 		err error
 	}
 	results := make(chan result, len(ids))

@@ -51,10 +51,10 @@ type Options struct {
 	Self     ring.NodeID
 	Store    *storage.Store
 	Clock    *causal.Clock
-	State    *metadata.Manager
+	State    *metadata.Manager // provides the cluster metadata
 	Members  Members
 	Replicas Replicas
-	Budget   *budget.Budget
+	Budget   *budget.Budget // limits the rate at which a scrub reads data
 	// Interval is the time between the starts of consecutive scrub passes.
 	Interval time.Duration
 	// Disabled turns off periodic scrub passes. Corrupt records found by ordinary reads are still

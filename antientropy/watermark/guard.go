@@ -14,8 +14,8 @@ import (
 // Table needs the cluster metadata manager, and the manager calls Guard.PrepareEpochChange.
 type Guard struct {
 	store    *storage.Store
-	stopping context.Context
-	sem      chan struct{} // the lock itself; an update holds it until its fsync completes
+	stopping context.Context // context for writes to the store; canceled at shutdown
+	sem      chan struct{}   // the lock itself; an update holds it until its fsync completes
 }
 
 // NewGuard returns the Guard for the watermarks in store. The Guard uses the given context for its
@@ -36,8 +36,8 @@ func (g *Guard) Lock() (release func()) {
 // group's watermarks and completed range transfers. Without the watermarks, purged data could
 // reappear, and a rebuilding replica would count toward quorums.
 //
-// Call it before storing the epoch, and call done once the epoch is in effect. Watermarks are
-// locked until then.
+// Call it before storing the epoch, and call the returned function once the epoch is in effect.
+// Watermarks are locked until then.
 func (g *Guard) PrepareEpochChange(from, to *ring.Epoch) (done func(), err error) {
 	// newGroups maps each existing replication group to the new groups that its buckets move to.
 	// ring.Epoch calls a replication group a column.

@@ -62,8 +62,9 @@ func (t *Table) mayBeNewOwner(p antientropy.GroupPartition) bool {
 	return epoch.Origin(p.Partition, p.Group) > 0 || !slices.Contains(epoch.Owners(p.Partition, p.Group), t.opts.Self)
 }
 
-// isBeingStreamed reports whether the local replica is still being streamed. Other owners' GC
-// thresholds may then legitimately exceed its low watermark.
+// isBeingStreamed reports whether the local replica is still being copied to this node by range
+// streaming. Such a replica is expected to be incomplete. If another owner's GC threshold exceeds
+// its low watermark, that is therefore no sign of data loss.
 func (t *Table) isBeingStreamed(part antientropy.GroupPartition) (bool, error) {
 	snap := t.opts.State.Snapshot()
 	if !snap.Bootstrapped() || snap.Epoch.Number == 0 || part.Partition >= snap.Epoch.Partitions() {

@@ -11,8 +11,8 @@ import (
 
 // HandleSourceGCThreshold implements transfer.Watermarks. It is called during range streaming when
 // the source node's tombstone GC threshold is above the local watermarks. If the local replica is
-// supposed to be complete, it may have lost data, so OnStale handles it. If the local replica is
-// still being streamed, only its GC threshold is raised.
+// supposed to be complete, it may have lost data, so OnStale is called, which normally starts a
+// rebuild. If the local replica is still being streamed, only its GC threshold is raised.
 func (t *Table) HandleSourceGCThreshold(ctx context.Context, task transfer.Task, gcThreshold causal.HLC) error {
 	if err := t.opts.Clock.Observe(gcThreshold); err != nil {
 		return err

@@ -30,8 +30,8 @@ type Options struct {
 	Self  ring.NodeID
 	Store *storage.Store
 	Clock *causal.Clock
-	State *metadata.Manager
-	Guard *Guard
+	State *metadata.Manager // provides the cluster metadata
+	Guard *Guard            // the lock that serializes watermark updates
 	// Stopping is canceled when the node starts to shut down.
 	Stopping context.Context
 	Logger   *slog.Logger
@@ -102,8 +102,8 @@ func SetRebuilding(c *storage.Watermarks, gcThreshold causal.HLC) {
 
 var errNotBootstrapped = errors.New("this node is not in a cluster yet")
 
-// Update applies update to the watermarks of each partition and persists the changes. Calls are
-// serialized, and update runs with the watermark lock (Guard) held.
+// Update applies the callback to the watermarks of each partition and persists the changes. Calls
+// are serialized, and the callback runs with the watermark lock (Guard) held.
 func (t *Table) Update(
 	ctx context.Context, parts []antientropy.GroupPartition,
 	update func(antientropy.GroupPartition, *storage.Watermarks),
@@ -112,7 +112,8 @@ func (t *Table) Update(
 }
 
 // UpdateUnlessSplit is like Update, but does nothing unless the ring still has 2^bits partitions.
-// Splitting the ring into more partitions renumbers them, which would make parts out of date.
+// Splitting the ring into more partitions renumbers them, which would invalidate the partition
+// numbers that the caller passed.
 func (t *Table) UpdateUnlessSplit(
 	ctx context.Context, parts []antientropy.GroupPartition, bits int,
 	update func(antientropy.GroupPartition, *storage.Watermarks),
@@ -125,8 +126,8 @@ func (t *Table) UpdateUnlessSplit(
 	}, update)
 }
 
-// updateSelected is like Update, but gets the list of partitions from the callback parts. The
-// callback's argument is log2 of the ring's current number of partitions.
+// updateSelected is like Update, but gets the list of partitions from a callback. The callback's
+// argument is log2 of the ring's current number of partitions.
 func (t *Table) updateSelected(
 	ctx context.Context, parts func(bits int) []antientropy.GroupPartition,
 	update func(antientropy.GroupPartition, *storage.Watermarks),
