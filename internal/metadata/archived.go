@@ -8,11 +8,11 @@ import (
 
 // Archived is a read-only view of cluster metadata that was stored in an archive.
 type Archived struct {
-	Cluster   string
+	Cluster   string    // the cluster name
 	Archiving Archiving // the backup settings
 	buckets   []encodedBucket
-	epoch     *ring.Epoch
-	wire      *pb.ClusterDocument
+	epoch     *ring.Epoch         // the ring epoch when the metadata was archived
+	wire      *pb.ClusterDocument // the whole metadata in protobuf form
 }
 
 // ReadArchived decodes cluster metadata from an archive. All errors wrap ErrMalformed.
@@ -43,8 +43,8 @@ func (a *Archived) BucketsAt(at causal.HLC) map[string]*pb.Bucket {
 type ArchivedBucket struct {
 	ID   uint64
 	Name string
-	// Created and Dropped bound the bucket's lifetime. Dropped is causal.MaxHLC if the bucket has
-	// not been dropped.
+	// Created and Dropped are the times at which the bucket was created and dropped. Dropped is
+	// causal.MaxHLC if the bucket has not been dropped.
 	Created, Dropped causal.HLC
 	// RestoreStartedAt is when the last restore into the bucket started, or 0. Restoring is set
 	// until that restore ends.

@@ -12,7 +12,7 @@ import (
 
 // Archiving is the cluster's continuous backup setting.
 type Archiving struct {
-	On bool
+	On bool // whether continuous backup is enabled
 	// LogStart is the start of the archived log, which covers all writes after this time.
 	LogStart causal.HLC
 	// ChangedAt is when the setting last changed.

@@ -66,12 +66,14 @@ func (b *bootstrapper) advanceBootstrap(ctx context.Context) error {
 		return b.collectVotes(ctx)
 	}
 	if len(s.declinedNodes) > 0 {
-		clear(b.declinedNodes) // ask again: the nodes may have restarted with other flags
+		clear(b.declinedNodes) // ask for their votes again; they may have restarted with other flags
 	}
 	b.releaseVotes(ctx, s.candidates)
 	return nil
 }
 
+// bootstrapView gathers the options, discovered nodes and proposal that determine this node's next
+// action toward creating the cluster.
 func (b *bootstrapper) bootstrapView() bootstrapView {
 	o := &b.meta.opts
 	s := bootstrapView{

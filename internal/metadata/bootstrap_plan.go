@@ -61,7 +61,7 @@ const (
 type bootstrapView struct {
 	self            ring.NodeID
 	isBootstrapNode bool
-	expectedMembers int
+	expectedMembers int // number of initial members (--bootstrap-expect), or 0 if unset
 	// autoJoin is true if the node joins any cluster that has its cluster name.
 	autoJoin bool
 	// hasSeeds is true if the node was started with --join addresses.
@@ -69,7 +69,7 @@ type bootstrapView struct {
 	// hasClusterID is true if the data directory belongs to a cluster whose metadata the node has
 	// yet to receive.
 	hasClusterID bool
-	candidates   []Candidate // includes this node
+	candidates   []Candidate // live nodes with this cluster name, including this node
 	// declinedNodes is the set of nodes that refused to vote because their --bootstrap-expect value
 	// is different or missing.
 	declinedNodes map[ring.NodeID]bool

@@ -30,17 +30,18 @@ type bootstrapper struct {
 
 	isFirstSeed bool // DNS has shown that this node is the first --join address
 
-	proposal     *pb.Vote  // nil if no proposal has been made
+	proposal     *pb.Vote  // this node's latest proposal, even if abandoned; nil if none
 	proposedDoc  *Document // the initial cluster metadata in proposal, decoded
 	abandonedIDs [][]byte  // IDs of the proposals that this node has abandoned
 
-	proposalCommitted bool                 // this process committed the proposal
+	proposalCommitted bool                 // this node has committed the proposal since it started
 	grantedNodes      map[ring.NodeID]bool // nodes that voted for the active proposal
 	notifiedNodes     map[ring.NodeID]bool // nodes that know that the proposal was committed
 	declinedNodes     map[ring.NodeID]bool // nodes with a different or no --bootstrap-expect
 	cancelAckedNodes  map[ring.NodeID]bool // nodes that know of all abandoned proposals
 }
 
+// load initializes b, and reads the latest proposal and the abandoned proposal IDs from s.
 func (b *bootstrapper) load(s Store) error {
 	b.grantedNodes, b.notifiedNodes = make(map[ring.NodeID]bool), make(map[ring.NodeID]bool)
 	b.declinedNodes, b.cancelAckedNodes = make(map[ring.NodeID]bool), make(map[ring.NodeID]bool)

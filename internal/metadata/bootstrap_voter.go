@@ -21,19 +21,19 @@ var ErrBootstrapRejected = errors.New("bootstrap request rejected")
 // are pure: handle computes the result, and the caller persists it.
 type bootstrapVoter struct {
 	self            ring.NodeID
-	cluster         string
-	expectedMembers int
-	doc             *Document
+	cluster         string    // the configured cluster name
+	expectedMembers int       // number of initial members (--bootstrap-expect)
+	doc             *Document // this node's current cluster metadata
 	// hasClusterID is true if the data directory belongs to a cluster, even if the metadata is
 	// lost.
 	hasClusterID bool
-	vote         *pb.Vote // nil if the node has not voted
+	vote         *pb.Vote // the proposal that this node has voted for, or nil
 }
 
-// voteResult is a voter's decision. Before replying, the caller must persist vote if it has
-// changed, and merge docToAdopt if it is not nil.
+// voteResult is a node's decision on a bootstrap request. Before replying, the caller must persist
+// the vote field if it has changed, and merge docToAdopt if it is not nil.
 type voteResult struct {
-	granted    bool
+	granted    bool        // whether the voter agrees to the request
 	votedFor   ring.NodeID // the competing proposer that holds this node's vote, or zero
 	vote       *pb.Vote    // the node's vote after the request, or nil if it has none
 	docToAdopt *Document   // the new cluster's metadata, if the proposal was committed

@@ -51,14 +51,14 @@ type Bucket struct {
 	// Generation distinguishes buckets that have had the same name: it increases when a dropped
 	// bucket's name is reused. ID is derived from Name and Generation (see BucketID).
 	Generation uint64
-	// N is the replication factor. Group identifies the bucket's replication group, a set of
-	// buckets with the same replica placement. Group equals N unless the bucket's replication has
-	// been changed since its creation; see ring.Epoch.Columns.
+	// N is the replication factor. Group is the ID of the bucket's replication group, a set of
+	// buckets with the same replica placement. A new bucket is in the group whose ID equals its N.
+	// If its replication is changed later, the bucket gets its own group; see ring.Epoch.Columns.
 	N, Group int
 	// R and W are the default read and write consistency: a replica count or a level such as
 	// ring.Majority.
 	R, W   int
-	Policy causal.Policy
+	Policy causal.Policy // how concurrent writes to an item are resolved
 	// Sync is true if replicas fsync a write before acknowledging it. A request can override it.
 	Sync bool
 	// TTL is the default time to live of a value. Zero means that values do not expire.

@@ -24,6 +24,7 @@ const maxConflictRetries = 8
 // a bucket name (see backOff). The maximum doubles with each attempt.
 const conflictBackoff = 10 * time.Millisecond
 
+// Names of bucket operations, as shown in error messages.
 const (
 	opCreate = "create bucket"
 	opAlter  = "alter bucket"
@@ -57,7 +58,7 @@ func (c *Catalog) create(ctx context.Context, in *pb.Bucket, restore *pb.Restore
 	if err != nil {
 		return nil, false, err
 	}
-	var minGeneration uint64 // rises when competing requests use up a Bucket.Generation
+	var minGeneration uint64 // lowest Bucket.Generation to try; raised after a conflicting create
 	for attempt := range maxConflictRetries {
 		// Load the state once for both the existence check and the choice of Bucket.Generation.
 		// With two loads, a concurrent request could create the bucket in between. This request
@@ -184,6 +185,7 @@ func retryIfSuperseded(change func() (*Bucket, error)) (b *Bucket, err error) {
 	return nil, ErrContended
 }
 
+// alter makes one attempt at Alter. The caller must hold opLock.
 func (c *Catalog) alter(ctx context.Context, req *pb.AlterBucketRequest) (*Bucket, error) {
 	existing := c.entry(req.GetName())
 	if existing == nil || existing.GetDropped() {
@@ -221,7 +223,8 @@ func (c *Catalog) alter(ctx context.Context, req *pb.AlterBucketRequest) (*Bucke
 	return c.commitChange(ctx, opAlter, existing, next)
 }
 
-// commitChange commits the bucket entry next, which is a modified copy of the entry existing.
+// commitChange stores a modified bucket entry (next) on a majority of members. The existing
+// argument is the entry before the modification.
 //
 // When nodes merge their metadata, the newer entry's settings replace all of the older entry's. If
 // this node has missed a change, such as the end of a restore, committing next would therefore undo
@@ -251,6 +254,7 @@ func (c *Catalog) Drop(ctx context.Context, name string) error {
 	return err
 }
 
+// drop makes one attempt at Drop. The caller must hold opLock.
 func (c *Catalog) drop(ctx context.Context, name string) (*Bucket, error) {
 	existing := c.entry(name)
 	if existing == nil || existing.GetDropped() {
@@ -262,6 +266,8 @@ func (c *Catalog) drop(ctx context.Context, name string) (*Bucket, error) {
 	return c.dropEntry(ctx, existing)
 }
 
+// dropEntry marks a copy of the given bucket entry as dropped, and stores it on a majority of
+// members.
 func (c *Catalog) dropEntry(ctx context.Context, existing *pb.BucketEntry) (*Bucket, error) {
 	h, err := c.meta.opts.Clock.NowAfter(causal.HLC(existing.GetBucket().GetAlteredHlc()))
 	if err != nil {
@@ -333,8 +339,8 @@ func (c *Catalog) newReservation(state *publishedState, want *pb.Bucket, generat
 	return nil, &InvalidSettingError{name, "name", "has been reused too many times; use a different name"}
 }
 
-// toCommitted returns the committed bucket entry for a bucket name reservation. The two differ only
-// in the modification time (AlteredHlc), which is zero in a reservation.
+// toCommitted converts a reservation (a proposed bucket entry that members vote on) to the entry of
+// the created bucket. It sets the modification time (AlteredHlc), which is zero in a reservation.
 func toCommitted(reservation *pb.BucketEntry) *pb.BucketEntry {
 	e := proto.CloneOf(reservation)
 	e.Bucket.AlteredHlc = e.Bucket.CreatedHlc

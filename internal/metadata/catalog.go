@@ -16,8 +16,8 @@ type Catalog struct {
 
 	// opLock is held for a whole create, alter or drop, and is acquired before meta.stateLock.
 	opLock chan struct{}
-	// reservations holds the bucket name reservations that this node has granted, by name (see
-	// reservation.go). It is guarded by meta.stateLock.
+	// reservations records this node's votes on bucket creations. It maps a bucket name to the
+	// proposed entry that the node voted for (see reservation.go). It is guarded by meta.stateLock.
 	reservations map[string]*pb.BucketEntry
 	// blockedUntilEpoch keeps bucket creation from racing with a ring change. It is set when this
 	// node is about to accept a ring epoch in Paxos (see BlockBucketChanges). Until the node has

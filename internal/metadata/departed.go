@@ -175,8 +175,8 @@ func (d *Document) deadNodeDepartures(lost, voteless bool, nodes []ring.NodeID) 
 	return out
 }
 
-// departuresByNode returns the former members if candidates is false. If candidates is true, it
-// returns the nodes whose join was aborted.
+// departuresByNode returns the records of nodes that are out of the ring. The candidates flag
+// selects which: nodes whose join was aborted (true), or former members (false).
 func (d *Document) departuresByNode(candidates bool) map[ring.NodeID]Departure {
 	out := make(map[ring.NodeID]Departure)
 	for key, departure := range d.wire.GetDeparted() {
@@ -191,6 +191,7 @@ func (d *Document) departuresByNode(candidates bool) map[ring.NodeID]Departure {
 	return out
 }
 
+// checkDepartures validates d's records of nodes that have left the ring.
 func checkDepartures(d *pb.ClusterDocument) error {
 	if n := len(d.GetDeparted()); n > maxNodes {
 		return malformed("too many departed nodes: %d (maximum %d)", n, maxNodes)

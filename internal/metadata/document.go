@@ -21,8 +21,8 @@ const (
 	// newest is kept.
 	maxEpochs = 64
 
-	maxNodes     = 4096
-	maxNameBytes = 255 // maximum bytes in a cluster, node or zone name, or an address
+	maxNodes     = 4096 // maximum number of nodes that the cluster metadata can list
+	maxNameBytes = 255  // maximum bytes in a cluster, node or zone name, or an address
 	clusterIDLen = 16
 )
 
@@ -180,6 +180,7 @@ func checkDocument(d *pb.ClusterDocument, checked map[string]*pb.BucketEntry) er
 	return nil
 }
 
+// checkNode validates a node's attributes. key is their map key, which must be the node ID in hex.
 func checkNode(key string, n *pb.NodeAttributes) error {
 	id := n.GetId()
 	if len(id) != len(ring.NodeID{}) || hex.EncodeToString(id) != key || (ring.NodeID)(id).IsZero() {

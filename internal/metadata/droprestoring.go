@@ -58,10 +58,10 @@ func (c *Catalog) DropIfRestoring(ctx context.Context, b *Bucket) error {
 // markCanceled sets the Canceled flag of b's restore in this node's metadata. It returns the marked
 // bucket entry, or nil if the restore has ended.
 //
-// The entry's modification time is left unchanged. If another member has ended the restore, that
-// member's entry is therefore newer and wins when metadata is merged. Against an unflagged copy
-// with the same time, the flagged entry wins, because ties go to the longer encoding (see
-// compareMessages).
+// The entry's modification time is left unchanged, which has two effects when metadata is merged.
+// If another member has ended the restore, its entry is newer and overrides the flag. If a member
+// still has the original entry, the times are equal. The flagged entry then wins, because ties go
+// to the longer encoding (see compareMessages).
 func (c *Catalog) markCanceled(ctx context.Context, b *Bucket) (*pb.BucketEntry, error) {
 	release, err := c.beginBucketOp(ctx, opDrop, b.Name)
 	if err != nil {

@@ -18,7 +18,7 @@ import (
 type encodedBucket struct {
 	name  string
 	entry *pb.BucketEntry
-	raw   []byte
+	raw   []byte // name and entry, encoded as one element of the protobuf map
 }
 
 // bucketsField is the field number of ClusterDocument.buckets.

@@ -17,7 +17,7 @@ const maxHistoryEntries = 64
 
 // EpochChange is an entry in the ring history. It describes the transition to one epoch.
 type EpochChange struct {
-	Number uint64
+	Number uint64 // the number of the new epoch
 	// Kind indicates whether the epoch began, committed or aborted a rebalance.
 	Kind pb.EpochChange_Kind
 	// From and To are the versions of the ring layout before and after the rebalance.
@@ -101,8 +101,8 @@ func mergeEpochs(out, a, b *Document) error {
 	return nil
 }
 
-// epochSuccessionProblem explains why the epoch newer cannot be a successor of the epoch older. It
-// returns "" if there is no problem. It requires older.Number <= newer.Number.
+// epochSuccessionProblem checks that two ring epochs can belong to the same history. It describes
+// the contradiction, or returns "" if there is none. It requires older.Number <= newer.Number.
 //
 // If the epochs are not consecutive, only their current (Base) layouts are checked. The layout
 // version and the partition count must not decrease, and layouts with equal versions must be equal.

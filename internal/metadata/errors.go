@@ -79,14 +79,14 @@ type MajorityError struct {
 	// Op is the attempted operation, such as "create bucket".
 	Op     string
 	Bucket string
-	// Required is the size of a majority of Members. Received counts the members that persisted the
-	// change, and Live counts the members that were alive.
+	// Members is the number of voting members, and Required is the number that forms a majority.
+	// Received counts the members that persisted the change, and Live counts those that were alive.
 	Required, Received, Live, Members int
 	// NotAttempted is true if the change was not attempted because too few members were alive.
 	// Otherwise the outcome is unknown, because the change may still spread from the members that
 	// stored it.
 	NotAttempted bool
-	Causes       []MemberError
+	Causes       []MemberError // the errors of individual members
 
 	numReplies int // members that answered a request to reserve the bucket's name, yes or no
 }
@@ -114,7 +114,8 @@ func (e *MajorityError) Is(target error) bool { return target == ErrNoMajority }
 // buckets are still being created: their names are reserved, but their entries are not committed.
 type PendingReservationsError struct {
 	Buckets []string
-	// Reservations holds the encoded reservations, to be passed to Catalog.ResolveReservations.
+	// Reservations holds the encoded entries of those buckets. Pass it to
+	// Catalog.ResolveReservations to finish creating them.
 	Reservations []byte
 }
 

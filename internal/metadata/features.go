@@ -74,7 +74,7 @@ const (
 
 // UnsupportedFeatureError lists the nodes whose release does not support a required feature.
 type UnsupportedFeatureError struct {
-	Nodes []string
+	Nodes []string // names of the nodes that need an upgrade
 	// FeatureInUse is true if the cluster already uses the feature, so the nodes cannot join.
 	// Otherwise, the feature is unavailable until the nodes are upgraded.
 	FeatureInUse bool

@@ -45,8 +45,9 @@ import (
 // reservation depends on members that are down, the reservation is abandoned. That is safe because
 // no client was told that it succeeded.
 
-// checkReservable returns an error unless this node may grant bucket name reservations to a
-// requester at the given epoch. The caller must hold stateLock.
+// checkReservable returns an error unless this node may vote to reserve a name for a new bucket.
+// The node must be at the requester's ring epoch, with no later epoch pending in Paxos. The caller
+// must hold stateLock.
 func (c *Catalog) checkReservable(epoch uint64) error {
 	e := c.meta.current.Load().doc.epoch
 	switch {
@@ -64,8 +65,9 @@ func (c *Catalog) checkReservable(epoch uint64) error {
 // epochState returns this node's epoch number. changing is true if the node has accepted a Paxos
 // proposal for a later epoch but has not installed that epoch yet.
 func (c *Catalog) epochState() (epoch uint64, changing bool) {
-	// Load blockedUntilEpoch before the current epoch. Only installing the pending epoch ends the
-	// block on bucket changes, so a caller that sees the block end also gets the new epoch number.
+	// The order of these loads matters. Bucket changes are unblocked only by installing the pending
+	// epoch. The epoch is loaded last, so a caller that finds them unblocked also gets the new
+	// epoch number.
 	fenceEpoch, e := c.blockedUntilEpoch.Load(), c.meta.Snapshot().Epoch
 	if e == nil {
 		return 0, false
@@ -119,6 +121,8 @@ func (c *Catalog) PendingReservations(ctx context.Context) ([]byte, error) {
 	return c.encodeReservations(pending)
 }
 
+// encodeReservations encodes the entries of unfinished bucket creations, keyed by bucket name, in
+// the format that ResolveReservations accepts.
 func (c *Catalog) encodeReservations(pending map[string]*pb.BucketEntry) ([]byte, error) {
 	raw, err := proto.Marshal(&pb.ClusterDocument{Name: c.meta.opts.Cluster, Buckets: pending})
 	if err != nil {
@@ -127,8 +131,9 @@ func (c *Catalog) encodeReservations(pending map[string]*pb.BucketEntry) ([]byte
 	return raw, nil
 }
 
-// pendingReservations returns the bucket name reservations that this node has granted. It omits a
-// reservation if the cluster metadata already shows its outcome. The caller must hold stateLock.
+// pendingReservations returns the unfinished bucket creations that this node has voted for, keyed
+// by bucket name. A creation is finished once the cluster metadata shows its outcome. The caller
+// must hold stateLock.
 func (c *Catalog) pendingReservations() map[string]*pb.BucketEntry {
 	pending := maps.Clone(c.reservations)
 	doc := c.meta.current.Load().doc
@@ -152,6 +157,8 @@ func (c *Catalog) ResolveReservations(ctx context.Context, reservations []byte) 
 	return c.resolveReservationEntries(ctx, list.GetBuckets())
 }
 
+// resolveReservationEntries completes unfinished bucket creations. The map holds the proposed entry
+// for each bucket name.
 func (c *Catalog) resolveReservationEntries(ctx context.Context, reservations map[string]*pb.BucketEntry) error {
 	var errs []error
 	for _, name := range slices.Sorted(maps.Keys(reservations)) {
@@ -184,9 +191,9 @@ func (c *Catalog) resolveReservation(ctx context.Context, name string, requested
 	return fmt.Errorf("failed to create bucket %q: %w", name, ErrContended)
 }
 
-// tryResolveReservation makes one attempt to complete an unfinished bucket creation, whose name
-// reservation is given in requested. It returns the reservation to try next, or nil if no further
-// attempt is needed.
+// tryResolveReservation makes one attempt to complete an unfinished bucket creation. The requested
+// argument is the proposed bucket entry (the reservation). The result is the entry to propose next,
+// or nil if no further attempt is needed.
 func (c *Catalog) tryResolveReservation(
 	ctx context.Context, name string, requested *pb.BucketEntry,
 ) (next *pb.BucketEntry, err error) {
@@ -201,11 +208,11 @@ func (c *Catalog) tryResolveReservation(
 		undecided, ok := errors.AsType[*MajorityError](err)
 		switch {
 		case ok && ctx.Err() == nil && undecided.numReplies >= undecided.Required:
-			// A majority replied, but the vote on the bucket name depends on unreachable members,
-			// so some request may have won it. That request cannot have been acknowledged to a
-			// client: its bucket would then be stored on a majority, including a member that
-			// replied. It is therefore safe to act as if no request had won, and retry with the
-			// next Bucket.Generation. The higher generation wins when metadata is merged.
+			// A majority replied, but the vote on the bucket name depends on unreachable members.
+			// Some create request may have won the vote. However, an acknowledged bucket is stored
+			// on a majority, so one of the replies would have contained it. No client was therefore
+			// told of a success, and it is safe to act as if no request had won. Retry with the
+			// next Bucket.Generation, which overrides this one when metadata is merged.
 			result = reserveSplit
 		case err != nil:
 			return nil, err

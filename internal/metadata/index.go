@@ -58,6 +58,7 @@ var indexNameSyntax = regexp.MustCompile(`^[\w.-]+$`)
 
 const maxIndexNameBytes = 255
 
+// compileIndex validates an index definition and converts it from its protobuf form.
 func compileIndex(w *pb.Index) (*Index, error) {
 	name := w.GetName()
 	if len(name) > maxIndexNameBytes || !indexNameSyntax.MatchString(name) || name == "." || name == ".." {

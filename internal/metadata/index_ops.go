@@ -67,7 +67,7 @@ func addInitialIndexes(b *pb.Bucket, indexes []*pb.Index) error {
 	return nil
 }
 
-// hasIndexesOf reports whether b has every index of other, with the same fields.
+// hasIndexesOf reports whether bucket b has every index of the other bucket, with the same fields.
 func hasIndexesOf(b, other *pb.Bucket) bool {
 	for _, want := range other.GetIndexes() {
 		if !slices.ContainsFunc(b.GetIndexes(), func(ix *pb.Index) bool {
@@ -144,7 +144,8 @@ func (c *Catalog) syncEntry(ctx context.Context, name string) (*Bucket, error) {
 	return b, err
 }
 
-// addIndex adds an index with the name and fields of want to e, unless e already has it.
+// addIndex adds the requested index to bucket entry e and assigns its ID. added is false if e
+// already has an index with the same name and fields.
 func addIndex(e *pb.BucketEntry, want *pb.Index) (added bool, err error) {
 	b := e.GetBucket()
 	reject := func(format string, args ...any) (bool, error) {

@@ -19,9 +19,9 @@ const (
 	documentRecord           = "cluster/document"          // the cluster metadata
 	reservationsRecord       = "cluster/bucket-claims"     // bucket names reserved for pending creations
 	orphanBucketsRecord      = "cluster/forgotten-buckets" // purged buckets that still have local data
-	bootstrapVoteRecord      = "founding/vote"
-	bootstrapProposalRecord  = "founding/proposal"
-	abandonedProposalsRecord = "founding/abandoned"
+	bootstrapVoteRecord      = "founding/vote"             // this node's vote on creating the cluster
+	bootstrapProposalRecord  = "founding/proposal"         // this node's proposal for a new cluster
+	abandonedProposalsRecord = "founding/abandoned"        // IDs of its abandoned bootstrap proposals
 )
 
 // Manager owns a node's copy of the cluster metadata. It is safe for concurrent use.
@@ -45,6 +45,7 @@ type Manager struct {
 	bootstrap *bootstrapper
 	catalog   *Catalog
 
+	// subscribers holds the callbacks registered with OnChange.
 	subscribers struct {
 		sync.Mutex
 		list []func()
@@ -80,6 +81,7 @@ func New(o Options) (*Manager, error) {
 	return m, nil
 }
 
+// load reads the Manager's persisted records from the store and publishes the first Snapshot.
 func (m *Manager) load() error {
 	doc, err := emptyDocument(m.opts.Cluster)
 	if err != nil {

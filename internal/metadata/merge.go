@@ -126,7 +126,8 @@ func filterOut[K comparable, V any](m map[K]V, remove func(K, V) bool) map[K]V {
 	return m
 }
 
-// mergeEntries merges two sets of bucket entries. It modifies neither, but may return a.
+// mergeEntries merges two maps of bucket entries, keyed by bucket name. It modifies neither map,
+// but may return the first one rather than a copy.
 func mergeEntries(a, b map[string]*pb.BucketEntry) map[string]*pb.BucketEntry {
 	out := mergeMaps(a, b, compareEntries)
 	for name, e := range b {
@@ -135,8 +136,8 @@ func mergeEntries(a, b map[string]*pb.BucketEntry) map[string]*pb.BucketEntry {
 	return out
 }
 
-// withIndexesAndSchemaOf returns bucket entry e with the indexes and schema of other merged in.
-// Unlike the remaining settings, these two are not simply taken from the newer entry.
+// withIndexesAndSchemaOf returns bucket entry e, merged with the other entry's indexes and schema.
+// Indexes and schemas have their own merge rules, whereas all other settings use last-write-wins.
 func withIndexesAndSchemaOf(e, other *pb.BucketEntry) *pb.BucketEntry {
 	return withSchemaOf(withIndexesOf(e, other), other)
 }
@@ -155,6 +156,7 @@ func compareEntries(x, y *pb.BucketEntry) int {
 	)
 }
 
+// compareNodes orders two versions of one node's attributes. The greater one wins a merge.
 func compareNodes(x, y *pb.NodeAttributes) int {
 	return cmp.Or(cmp.Compare(x.GetGeneration(), y.GetGeneration()), compareMessages(x, y))
 }
@@ -170,6 +172,7 @@ func compareMessages(x, y proto.Message) int {
 	return compareEncodings(xb, yb)
 }
 
+// compareBool orders false before true.
 func compareBool(x, y bool) int {
 	switch {
 	case x == y:

@@ -19,6 +19,7 @@ func (c *Catalog) enableObjectivesFeature(ctx context.Context, rpo, rto int64) e
 	return c.meta.enableFeature(ctx, FeatureArchive)
 }
 
+// alterObjectives updates b with the recovery objectives (RPO and RTO) that req sets.
 func alterObjectives(b *pb.Bucket, req *pb.AlterBucketRequest) {
 	if req.RpoMs != nil {
 		b.RpoMs = req.GetRpoMs()
@@ -28,6 +29,7 @@ func alterObjectives(b *pb.Bucket, req *pb.AlterBucketRequest) {
 	}
 }
 
+// checkObjectives validates b's recovery objectives, which have the same valid range as a TTL.
 func checkObjectives(b *pb.Bucket) error {
 	for setting, ms := range map[string]int64{"rpo": b.GetRpoMs(), "rto": b.GetRtoMs()} {
 		if ms != 0 && !causal.IsValidTTL(ms) {

@@ -24,7 +24,7 @@ type Store interface {
 
 // Clock is the node's hybrid logical clock.
 type Clock interface {
-	// NowAfter returns a new timestamp that is greater than after.
+	// NowAfter returns a new timestamp that is greater than the given one.
 	NowAfter(after causal.HLC) (causal.HLC, error)
 }
 

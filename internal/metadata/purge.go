@@ -137,9 +137,9 @@ func (c *Catalog) resolveReservationsUpTo(ctx context.Context, upTo causal.HLC) 
 	return c.resolveReservationEntries(ctx, pending)
 }
 
-// recordOrphanBuckets must be called before the cluster metadata next replaces cur on disk. It
-// persists the IDs of orphans: dropped buckets that next no longer lists but that still have data
-// on this node. Without the IDs, that data could not be found and deleted.
+// recordOrphanBuckets persists the IDs of orphans: dropped buckets that still have data on this
+// node, but that the new cluster metadata (next) no longer lists. Without the IDs, that data could
+// not be found and deleted. It must be called before the old metadata (cur) is overwritten.
 func (m *Manager) recordOrphanBuckets(cur, next *Document) error {
 	var orphans []uint64
 	for _, b := range cur.buckets {
@@ -201,6 +201,7 @@ func (m *Manager) saveOrphanBucketIDs(ids []uint64) error {
 	return nil
 }
 
+// loadOrphanBucketIDs reads the stored IDs of purged buckets that still have data on this node.
 func (m *Manager) loadOrphanBucketIDs() error {
 	raw, err := m.opts.Store.Meta(orphanBucketsRecord)
 	if err != nil {
@@ -243,17 +244,17 @@ func (d *Document) withoutDroppedBuckets(entries map[string]*pb.BucketEntry, upT
 	})
 }
 
-// resolvesReservation reports whether d already shows the outcome of a pending bucket creation,
-// which reservation describes. That is the case if d has an entry for the name with the same or a
-// later Bucket.Generation. It is also the case if the reservation is so old that its bucket would
-// count as dropped and purged (see predatesPurgeThreshold).
+// resolvesReservation reports whether d already shows the outcome of a pending bucket creation (a
+// reservation). The outcome is known if d has an entry for the name with the same or a later
+// Bucket.Generation. It is also known if the reservation is so old that its bucket would count as
+// dropped and purged (see predatesPurgeThreshold).
 func (d *Document) resolvesReservation(name string, reservation *pb.BucketEntry) bool {
 	return d.wire.GetBuckets()[name].GetGeneration() >= reservation.GetGeneration() || predatesPurgeThreshold(d.wire, reservation)
 }
 
-// supersedesReservation reports whether a pending bucket creation, which reservation describes, is
-// obsolete. It is if d has a bucket of the same name, live or dropped, that the creating node did
-// not know about. Completing the creation would replace or resurrect that bucket.
+// supersedesReservation reports whether d makes a pending bucket creation (a reservation) obsolete.
+// This happens if d has a bucket of the same name, live or dropped, that the creating node did not
+// know about. Completing the creation would replace or resurrect that bucket.
 func (d *Document) supersedesReservation(name string, reservation *pb.BucketEntry) bool {
 	switch e := d.wire.GetBuckets()[name]; {
 	case e == nil:
@@ -288,9 +289,9 @@ func mergeBuckets(out, a, b *pb.ClusterDocument) {
 		})
 }
 
-// firstTrackedGeneration bounds the search for leftover data of dropped buckets that had the same
-// name as e. Each reuse of a name gets a higher Bucket.Generation. The result is the oldest
-// generation to check, and is at most maxTrackedGenerations below e's own.
+// firstTrackedGeneration returns the oldest generation of e's bucket name that is checked for
+// leftover data. A name gets a higher generation each time its bucket is dropped and recreated. The
+// result is at most maxTrackedGenerations below e's own generation.
 func firstTrackedGeneration(e *pb.BucketEntry) uint64 {
 	first := max(e.GetFirstGeneration(), 1)
 	if g := e.GetGeneration(); g > maxTrackedGenerations {

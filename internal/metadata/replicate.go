@@ -15,20 +15,22 @@ import (
 
 // ackTally counts the members that have persisted a bucket change.
 type ackTally struct {
+	// MajorityError holds the counts, and is returned as the error if no majority is reached.
 	MajorityError
 	self ring.NodeID
 	// liveOtherVoters lists the live voters other than this node.
 	liveOtherVoters []ring.NodeID
 }
 
-// newTally returns an ackTally for the voting members of the current epoch. The same members are
-// the Paxos acceptors for the next epoch, so the majority that stores a bucket change intersects
-// the majority that accepts that epoch; see fence.go.
+// newTally starts counting the acknowledgments of a bucket change. Only the voting members of the
+// current epoch count. They are also the Paxos acceptors for the next epoch. At least one member
+// that accepts the next epoch therefore has the change and passes it on; see fence.go.
 func (c *Catalog) newTally(op, bucket string) *ackTally {
 	return c.newTallyAtEpoch(op, bucket, c.meta.Snapshot().Epoch)
 }
 
-// newTallyAtEpoch is like newTally for the voters of the given epoch.
+// newTallyAtEpoch starts counting the acknowledgments of a bucket change from the voting members of
+// the given epoch. If this node is a voter, its own acknowledgment is already counted.
 func (c *Catalog) newTallyAtEpoch(op, bucket string, epoch *ring.Epoch) *ackTally {
 	voters := c.meta.current.Load().doc.voters(epoch)
 	t := &ackTally{self: c.meta.opts.ID, MajorityError: MajorityError{
@@ -174,8 +176,9 @@ func (c *Catalog) commit(ctx context.Context, op string, e *pb.BucketEntry) (*Bu
 	return c.commitAtEpoch(ctx, op, e, c.meta.Snapshot().Epoch)
 }
 
-// commitAtEpoch is like commit but takes an explicit epoch, such as the one in which a majority
-// voted to reserve the new bucket's name.
+// commitAtEpoch persists a bucket entry on this node and on a majority of the given epoch's voters.
+// For a new bucket, this is the epoch in which its name was reserved. The call returns
+// errSuperseded if a member has a newer entry.
 func (c *Catalog) commitAtEpoch(ctx context.Context, op string, e *pb.BucketEntry, epoch *ring.Epoch) (*Bucket, error) {
 	if err := c.mergeEntry(ctx, e); err != nil {
 		return nil, err

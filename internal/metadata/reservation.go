@@ -35,7 +35,8 @@ import (
 //
 // droppedGen is the highest Bucket.Generation of the name that the requester knows to be dropped. A
 // live committed entry above droppedGen always wins, because the requester is unaware of that
-// bucket. Otherwise the highest generation wins, and ties go to the entry listed first above.
+// bucket. Otherwise the highest generation wins. In a tie, the committed entry is preferred, and
+// then the reservation that was granted earlier.
 func prevailingEntry(committed, granted, requested *pb.BucketEntry, droppedGen uint64) *pb.BucketEntry {
 	if committed != nil && !committed.GetDropped() && committed.GetGeneration() > droppedGen {
 		return committed
@@ -50,8 +51,8 @@ func prevailingEntry(committed, granted, requested *pb.BucketEntry, droppedGen u
 	return best
 }
 
-// matchesReservation reports whether e is not dropped and has the same generation, settings,
-// indexes and restore as requested.
+// matchesReservation reports whether e describes the same new bucket as the requested entry. The
+// two must have the same generation, settings, indexes and restore, and e must not be dropped.
 func matchesReservation(e, requested *pb.BucketEntry) bool {
 	return e.GetGeneration() == requested.GetGeneration() && !e.GetDropped() &&
 		sameSettings(e.GetBucket(), requested.GetBucket()) &&
@@ -75,7 +76,7 @@ const (
 
 // reservationVotes collects the replies to one request to reserve a bucket name.
 type reservationVotes struct {
-	requested         *pb.BucketEntry
+	requested         *pb.BucketEntry                 // the bucket entry that this node proposes
 	members, required int                             // number of voters, and size of a majority
 	replies           map[ring.NodeID]*pb.BucketEntry // the entry that each member voted for
 }
@@ -154,6 +155,7 @@ func (c *Catalog) grantReservation(
 	return prevailing, nil
 }
 
+// loadReservations reads this node's votes on bucket creations from the store.
 func (c *Catalog) loadReservations() error {
 	stored, err := loadMessage[pb.ClusterDocument](c.meta.opts.Store, reservationsRecord)
 	if err != nil {

@@ -147,9 +147,10 @@ func (c *Catalog) FinishRestore(ctx context.Context, b *Bucket, missing ...strin
 	return c.endRestore(ctx, b, false, missing...)
 }
 
-// endRestore implements FinishRestore and, if canceled is true, CancelRestore.
+// endRestore marks the restore into b as done, which opens the bucket to clients. It implements
+// FinishRestore and, if canceled is true, CancelRestore.
 func (c *Catalog) endRestore(ctx context.Context, b *Bucket, canceled bool, missing ...string) error {
-	marked := false
+	marked := false // whether DropIfRestoring has flagged the restore as canceled
 	_, err := c.updateEntry(ctx, opRestore, b.Name, func(e *pb.BucketEntry, at causal.HLC) bool {
 		running := b.stillRestoring(e)
 		if marked = running && e.GetRestore().GetCanceled(); marked || !running {
@@ -222,7 +223,8 @@ func (s *Snapshot) RestoringBuckets() (out []*Bucket) {
 	return out
 }
 
-// CancelRestore is like FinishRestore, but records that the bucket may lack data.
+// CancelRestore ends the restore into b early. Like FinishRestore, it opens the bucket to clients,
+// but it records that the bucket may lack data.
 func (c *Catalog) CancelRestore(ctx context.Context, b *Bucket) error {
 	return c.endRestore(ctx, b, true)
 }

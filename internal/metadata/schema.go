@@ -21,9 +21,10 @@ import (
 // with the highest accepted ballot.
 //
 // As in Disk Paxos, members never reject a write. In each phase, the proposer writes to a majority,
-// reads their entries back, and starts over if it finds a higher promise. Majorities intersect, so
-// of two proposers, either the one with the lower ballot starts over, or the other reads its schema.
-// fence.go preserves this across epochs.
+// reads their entries back, and starts over if it finds a higher promise. If two proposers compete,
+// their majorities intersect. Either the lower-ballot proposer sees the higher promise and starts
+// over, or the higher-ballot proposer reads its rival's schema. The rules in fence.go keep this
+// true when the ring epoch changes.
 //
 // A Snapshot shows the schema that this node has accepted in Paxos. That may be a proposal that
 // never reaches a majority and is never acknowledged to the client.
@@ -84,8 +85,8 @@ func checkSchemaSize(bucket string, schema []byte) error {
 	return nil
 }
 
-// checkAndEnableSchema checks that the cluster metadata has space to replace the schema old by
-// next, and enables FeatureSchemas unless next is empty.
+// checkAndEnableSchema checks that the cluster metadata has space for a bucket's new schema (next)
+// in place of its old one. It also enables FeatureSchemas, unless the new schema is empty.
 func (c *Catalog) checkAndEnableSchema(ctx context.Context, bucket string, old, next []byte) error {
 	if len(next) == 0 {
 		return nil
@@ -114,9 +115,9 @@ func (c *Catalog) proposeSchema(ctx context.Context, id uint64, req *pb.AlterBuc
 	if b, err = c.runSchemaPhase(ctx, prepare); err != nil {
 		return nil, err
 	}
-	// If the current schema is not the expected one, still run the accept phase, with the current
-	// schema. So far only a minority may have stored it, and the mismatch error must not be based
-	// on a value that could still be lost.
+	// If the compare-and-set condition fails, run the accept phase anyway, with the schema
+	// unchanged. That schema may be stored on only a minority and could still be lost. It must
+	// reach a majority before the client is told of a mismatch with it.
 	accept, schema := proto.CloneOf(b.entry), []byte(b.Schema)
 	if bytes.Equal(schema, req.GetIfSchema()) {
 		schema = req.GetSchema()
@@ -211,8 +212,8 @@ func withoutSchema(e *pb.BucketEntry) *pb.BucketEntry {
 	return e
 }
 
-// withSchemaOf merges the schema and ballots of other, which may be nil, into e. It returns e itself
-// if that changes nothing, and otherwise a copy.
+// withSchemaOf merges the other entry's schema and Paxos ballots into a copy of bucket entry e. It
+// returns e itself if the other entry is nil or adds nothing.
 func withSchemaOf(e, other *pb.BucketEntry) *pb.BucketEntry {
 	if e == other || e.GetDropped() || e.GetGeneration() != other.GetGeneration() {
 		return e

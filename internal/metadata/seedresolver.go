@@ -35,11 +35,11 @@ type SeedResolver struct {
 	// ExpectedMembers and JoinAddrs are the values of --bootstrap-expect and --join.
 	ExpectedMembers int
 	JoinAddrs       []string
-	GossipAddr      string
+	GossipAddr      string // this node's advertised gossip address
 
-	nextLookup    time.Time
-	ambiguous     bool // a DNS answer has named another node
-	confirmations int  // number of DNS answers that named this node
+	nextLookup    time.Time // earliest time at which IsSelf queries DNS again
+	ambiguous     bool      // a DNS answer has named another node
+	confirmations int       // number of DNS answers that named this node
 }
 
 // IsSelfAtStartup reports whether this node is the bootstrap node; see IsBootstrapNode.
@@ -47,7 +47,8 @@ func (r *SeedResolver) IsSelfAtStartup(ctx context.Context) bool {
 	return IsBootstrapNode(ctx, r.ExpectedMembers, r.JoinAddrs, r.GossipAddr, r.lookup)
 }
 
-// IsSelf implements FirstSeed.
+// IsSelf reports whether repeated DNS lookups have confirmed that the first --join address refers
+// only to this node. It implements FirstSeed.
 func (r *SeedResolver) IsSelf(ctx context.Context) bool {
 	if r.ambiguous || time.Now().Before(r.nextLookup) {
 		return false
@@ -58,6 +59,7 @@ func (r *SeedResolver) IsSelf(ctx context.Context) bool {
 	return !r.ambiguous && r.confirmations >= seedConfirmations
 }
 
+// lookup resolves host, and sets r.ambiguous if the answer may refer to another node.
 func (r *SeedResolver) lookup(ctx context.Context, host string) ([]string, error) {
 	ctx, cancel := context.WithTimeout(ctx, seedLookupTimeout)
 	defer cancel()

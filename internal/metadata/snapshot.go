@@ -77,11 +77,11 @@ type Snapshot struct {
 	// Departed holds the former members, which can never rejoin. AbortedJoins holds the nodes that
 	// were joining when a rebalance was aborted. Those nodes may try to join again.
 	Departed, AbortedJoins map[ring.NodeID]Departure
-	Archiving              Archiving
+	Archiving              Archiving // the continuous backup setting
 
 	byName               map[string]*Bucket
 	byID                 map[uint64]*Bucket
-	sortedBuckets        []*Bucket
+	sortedBuckets        []*Bucket // live buckets, sorted by name
 	droppedBucketIDs     []uint64
 	dropTimes            []causal.HLC  // drop times of the buckets that have not been purged
 	voters               []ring.NodeID // members that vote on epochs and bucket changes
@@ -219,9 +219,9 @@ func (s *Snapshot) MemberNamed(name string) (ring.NodeID, bool) {
 	return ring.NodeID{}, false
 }
 
-// IsStagedReplacement reports whether a staged topology change allows member to be replaced by the
-// node whose ID is by. A change either specifies the replacement's ID, or accepts any new node that
-// uses the member's name.
+// IsStagedReplacement reports whether a staged topology change lets the second node replace the
+// given member. A change either specifies the replacement's ID, or accepts any new node that uses
+// the member's name.
 func (s *Snapshot) IsStagedReplacement(member, by ring.NodeID) bool {
 	return slices.ContainsFunc(s.Staged, func(c *pb.RingChange) bool {
 		return c.GetKind() == pb.RingChange_KIND_REPLACE && toNodeID(c.GetNodeId()) == member &&
@@ -234,8 +234,8 @@ func (s *Snapshot) IsStagedReplacement(member, by ring.NodeID) bool {
 // Manager.UnsafeRecover has excluded. The caller must not modify the slice.
 func (s *Snapshot) Voters() []ring.NodeID { return s.voters }
 
-// DataHolders returns all nodes that may hold acknowledged writes: the members and the nodes in
-// PendingHandoffs.
+// DataHolders returns all nodes that may hold acknowledged writes: the members, and nodes that have
+// left the ring but have yet to hand off their data.
 func (s *Snapshot) DataHolders() (out []ring.NodeID) {
 	for _, m := range s.Members() {
 		out = append(out, m.ID)

@@ -22,7 +22,7 @@ import (
 // rebalance replaces that layout, which makes the applied changes obsolete. Aborting a rebalance
 // keeps the layout, so the changes remain staged and can be retried.
 
-// partitionsKey is the StagedChangeKey of a change to the partition count.
+// partitionsKey is the map key under which a change to the partition count is staged.
 const partitionsKey = "partitions"
 
 // bucketKeyPrefix precedes the bucket name in the StagedChangeKey of a replication factor change.
@@ -93,8 +93,8 @@ func compareStaged(x, y *pb.StagedChange) int {
 		cmp.Compare(x.GetStagedHlc(), y.GetStagedHlc()), compareMessages(x, y))
 }
 
-// dropObsoleteStaged filters out the changes that were staged under a ring layout whose version is
-// lower than base.
+// dropObsoleteStaged filters out the topology changes that were staged under an earlier ring
+// layout. base is the version of the current layout.
 func dropObsoleteStaged(staged map[string]*pb.StagedChange, base uint64) map[string]*pb.StagedChange {
 	return filterOut(staged, func(_ string, c *pb.StagedChange) bool { return c.GetBaseVersion() < base })
 }
@@ -124,6 +124,7 @@ func (d *Document) hasStagedJoin(id ring.NodeID, name string) bool {
 	})
 }
 
+// checkStaged validates the topology changes that d has staged for the next rebalance.
 func checkStaged(d *pb.ClusterDocument) error {
 	if n := len(d.GetStaged()); n > maxNodes+1+MaxBuckets {
 		return malformed("too many staged changes: %d (maximum %d)", n, maxNodes+1+MaxBuckets)

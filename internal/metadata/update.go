@@ -31,6 +31,7 @@ func (m *Manager) MergeRemote(ctx context.Context, doc []byte) (changed bool, er
 	return m.mergeDocument(ctx, d)
 }
 
+// mergeDocument durably merges d into this node's cluster metadata; see MergeRemote for the rules.
 func (m *Manager) mergeDocument(ctx context.Context, d *Document) (changed bool, err error) {
 	return m.update(ctx, func(cur *Document) (*Document, error) {
 		merged, err := Merge(cur, d)
@@ -154,7 +155,7 @@ func (d *Document) withChange(change func(*pb.ClusterDocument)) (*Document, erro
 	return next, next.computeEncoding(d)
 }
 
-// withEntry returns a copy of d with e merged in.
+// withEntry returns a copy of the cluster metadata with bucket entry e merged in.
 func (d *Document) withEntry(e *pb.BucketEntry) (*Document, error) {
 	return d.withChange(func(w *pb.ClusterDocument) {
 		name := e.GetBucket().GetName()
@@ -176,6 +177,7 @@ func (m *Manager) publish(d *Document) {
 	}
 }
 
+// notify runs the callbacks registered with OnChange.
 func (m *Manager) notify() {
 	m.subscribers.Lock()
 	list := slices.Clone(m.subscribers.list)

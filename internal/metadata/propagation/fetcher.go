@@ -19,7 +19,8 @@ import (
 // Peer is the gossiped state of another live node.
 type Peer struct {
 	ID ring.NodeID
-	// Fingerprint and Epoch describe the peer's metadata. Both may be slightly stale.
+	// Fingerprint is a hash of the peer's cluster metadata, and Epoch is its ring epoch number.
+	// Both may be slightly stale.
 	Fingerprint, Epoch uint64
 }
 
