@@ -58,7 +58,8 @@ func (m *Manager) maintainRing(ctx context.Context, e *ring.Epoch, quorums []rin
 	}
 }
 
-// tryCommit proposes to commit the rebalance if nothing blocks it.
+// tryCommit proposes the epoch that completes the rebalance begun by epoch e. It does nothing while
+// the rebalance is blocked, for example by unfinished range streaming.
 func (m *Manager) tryCommit(ctx context.Context, e *ring.Epoch, tracker *transfer.Tracker) {
 	if len(m.opts.Mover.PollCommitBlockers(ctx, tracker)) > 0 {
 		return
@@ -71,6 +72,8 @@ func (m *Manager) tryCommit(ctx context.Context, e *ring.Epoch, tracker *transfe
 	m.proposeEpoch(ctx, "rebalance completion", committed)
 }
 
+// proposeEpoch tries to commit ring epoch e through Paxos. It logs a failure with the given
+// description, unless a competing proposal won or ctx has ended.
 func (m *Manager) proposeEpoch(ctx context.Context, description string, e *ring.Epoch) {
 	_, err := m.opts.Decider.Propose(ctx, e)
 	if err != nil && ctx.Err() == nil && !errors.Is(err, consensus.ErrProposalLost) {

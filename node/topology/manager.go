@@ -38,15 +38,15 @@ type Options struct {
 	Store    *storage.Store
 	Clock    *causal.Clock
 	Metadata *metadata.Manager
-	View     *cluster.View
+	View     *cluster.View // the known nodes and their liveness
 	Peers    *peers.Peers
 	Decider  *consensus.Decider // commits ring epochs through Paxos
 	Mover    *transfer.Mover    // streams and deletes token ranges
-	Archive  Archive
+	Archive  Archive            // checked before a departed node shuts down
 	// DisableAutomation stops this node from committing finished rebalances, adding auto-joining
 	// nodes, and shutting down after it has left the ring.
 	DisableAutomation bool
-	RequestTimeout    time.Duration
+	RequestTimeout    time.Duration // time allowed for aborting a rebalance whose task is canceled
 	// Stopping is canceled when the node starts to shut down.
 	Stopping context.Context
 	Logger   *slog.Logger
@@ -104,9 +104,9 @@ func (m *Manager) runEpoch(ctx context.Context, snap *metadata.Snapshot) (stopEr
 	return stopErr
 }
 
-// awaitChange blocks until ctx is done or the metadata differs from snap in a way that affects
-// runEpoch: the epoch, the bucket quorums, the nodes that are declared dead or whose data is
-// declared lost, or this node's own Departure.HandedOffOrDead flag.
+// awaitChange blocks until ctx is done or runEpoch must restart because snap is outdated. A restart
+// is needed when the epoch or the bucket quorums change, when a node is declared dead or its data
+// lost, or when this node finishes its handoff after leaving the ring.
 func (m *Manager) awaitChange(ctx context.Context, snap *metadata.Snapshot) {
 	e, quorums, lost := snap.Epoch, snap.DistinctQuorums(), snap.LostNodes()
 	for {

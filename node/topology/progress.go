@@ -10,6 +10,7 @@ import (
 	"github.com/starling-db/starling/ring"
 )
 
+// progressRequest builds a request for a peer's rebalance progress and the nodes that it can reach.
 func progressRequest() *pb.PeerRequest {
 	return &pb.PeerRequest{Body: &pb.PeerRequest_TellMove{TellMove: &pb.TellMove{}}}
 }

@@ -24,9 +24,9 @@ var errMarkedLost = errors.New(
 // loops do the handoff: they deliver all hints to the current owners, and drop a range once all its
 // owners have a complete copy.
 //
-// A node that was never a member keeps running, because it may still be asked to join. So does a
-// node whose join was aborted, which hands off the data that it received meanwhile. A node that is
-// marked as lost while it is still in the ring stops immediately.
+// A node that was never a member keeps running, because it may still be asked to join. A node whose
+// join was aborted also keeps running, and hands off the data that it received while joining. A
+// node that is marked as lost while it is still in the ring stops immediately.
 func (m *Manager) retireIfRemoved(ctx context.Context, e *ring.Epoch, quorums []ring.Quorums) error {
 	announced := false // whether a peer has been told that this node's handoff is complete
 	for lastLogged := ""; workers.Sleep(ctx, RingCheckInterval); {

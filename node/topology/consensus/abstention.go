@@ -36,7 +36,7 @@ type RollbackGuardOptions struct {
 // was rolled back to an earlier state, which may have erased its promises.
 type RollbackGuard struct {
 	opts       RollbackGuardOptions
-	abstention abstention
+	abstention abstention // records until which epoch this node must not vote
 }
 
 // OpenRollbackGuard returns a RollbackGuard. If the store shows that the node had stopped voting
@@ -129,8 +129,9 @@ func (a *abstention) hasEverBegun() bool {
 	return a.untilEpoch > 0
 }
 
-// activeAt reports whether the node abstains at epoch. highestEpoch returns the highest epoch
-// reported by the other acceptors; known is false until a majority of all acceptors have reported.
+// activeAt reports whether the node must still abstain from Paxos votes at the given ring epoch.
+// The highestEpoch callback returns the highest epoch that the other acceptors report. Its known
+// result is false until a majority of all acceptors have reported.
 //
 // The node abstains until two epochs after the highest reported one. To see why that is enough,
 // suppose that it lost a promise for the Paxos instance that decides epoch k. When it made the

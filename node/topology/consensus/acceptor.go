@@ -96,8 +96,8 @@ func (d *Decider) Handle(ctx context.Context, from ring.NodeID, req *pb.Decide) 
 	return nil, invalidRequestf("unknown step %d", req.GetStep())
 }
 
-// prepare handles a prepare request. A promise includes this node's unfinished bucket creations
-// (reservations), which the proposer should complete before the epoch changes.
+// prepare handles a Paxos prepare request. If the reply is a promise, its Claims field lists this
+// node's unfinished bucket creations. The proposer should complete them before the epoch changes.
 func (d *Decider) prepare(ctx context.Context, b paxos.Ballot, req *pb.Decide) (*pb.DecideReply, error) {
 	reply, err := d.persistAndBuildReply(d.acceptor.Prepare(req.GetInstance(), b))
 	if err == nil && reply.GetKind() == pb.DecideReply_KIND_PROMISED {
@@ -166,6 +166,7 @@ func (d *Decider) persistAndBuildReply(r paxos.Reply, record *paxos.Record, err 
 	return reply, nil
 }
 
+// ballotProto splits a Paxos ballot into its two protobuf fields.
 func ballotProto(b paxos.Ballot) (counter uint64, node []byte) {
 	if b.IsZero() {
 		return 0, nil

@@ -37,10 +37,10 @@ type Decider struct {
 	cancel        context.CancelFunc
 }
 
-// New returns a Decider with the acceptor's state loaded from the store. It must be called before
-// the node serves peers, because it restores the block on bucket creation if the node accepted an
-// epoch before it restarted (see Catalog.BlockBucketChanges). It returns an error for invalid
-// options, a store error or paxos.ErrMalformedRecord.
+// New returns a Decider with the acceptor's state loaded from the store. If the node accepted a
+// still undecided epoch before it restarted, New blocks bucket creation again (see
+// Catalog.BlockBucketChanges). New must therefore be called before the node serves peers. It
+// returns an error for invalid options, a store error or paxos.ErrMalformedRecord.
 func New(o Options) (*Decider, error) {
 	o.EnsureDefaults()
 	if err := o.Validate(); err != nil {

@@ -57,7 +57,8 @@ func (e *ProposalLostError) Unwrap() error { return ErrProposalLost }
 // NoMajorityError reports that a proposal was not sent because too few acceptors are alive.
 type NoMajorityError struct {
 	Number uint64 // the proposed epoch number
-	// Required is the size of a majority of Members, and Live is the number of live members.
+	// Members is the number of voting members, Required is the number that forms a majority, and
+	// Live is the number that are alive.
 	Required, Live, Members int
 }
 

@@ -18,7 +18,7 @@ func (d *Decider) forward(ctx context.Context, prop *proposal) error {
 	}
 	acceptors := prop.instance.Acceptors()
 	lastErr := errNoProposer
-	unknown := false
+	unknown := false // whether any attempt may have taken effect without confirmation
 	for _, i := range d.opts.Rand.Perm(len(acceptors)) {
 		to := acceptors[i]
 		if to == d.opts.ID || !d.opts.Liveness.Alive(to) || ctx.Err() != nil {

@@ -30,7 +30,7 @@ type Peers interface {
 
 // Options configures a Decider. All fields except Logger are required.
 type Options struct {
-	ID ring.NodeID
+	ID ring.NodeID // this node's ID
 	// Store persists this node's Paxos promises and accepted value.
 	Store metadata.Store
 	// Metadata holds the cluster metadata, whose current epoch determines which epoch Paxos decides

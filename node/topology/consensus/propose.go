@@ -37,6 +37,8 @@ func (d *Decider) Propose(ctx context.Context, e *ring.Epoch) (*ring.Epoch, erro
 	return d.propose(ctx, e, true)
 }
 
+// propose implements Propose. If this node cannot vote, mayForward determines whether it passes the
+// proposal to an acceptor or fails with errNoProposer.
 func (d *Decider) propose(ctx context.Context, e *ring.Epoch, mayForward bool) (*ring.Epoch, error) {
 	if _, ok := ctx.Deadline(); !ok {
 		var cancel context.CancelFunc
@@ -133,8 +135,8 @@ func (d *Decider) checkMajorityLive(instance paxos.Instance) error {
 	return nil
 }
 
-// runBallots runs ballots, with backoff, until the instance is decided, ctx ends or a fatal error
-// occurs.
+// runBallots tries successively higher Paxos ballots, with backoff, until an epoch is chosen for
+// the proposed number, ctx ends or a fatal error occurs.
 func (d *Decider) runBallots(ctx context.Context, prop *proposal) error {
 	if err := d.checkMajorityLive(prop.instance); err != nil {
 		return err
@@ -316,7 +318,7 @@ func (d *Decider) callAcceptor(
 		// Allocate a new message, because the transport may still be sending the previous one.
 		req = &pb.Decide{
 			Step: req.Step, Instance: req.Instance, Counter: req.Counter, Value: req.Value,
-			Unsettled: sends+1 == maxSendAttempts,
+			Unsettled: sends+1 == maxSendAttempts, // on the last attempt, ignore pending bucket creations
 		}
 	}
 }
@@ -331,6 +333,7 @@ func (d *Decider) resolveReservations(ctx context.Context, node ring.NodeID, res
 
 func (d *Decider) nodeName(id ring.NodeID) string { return d.opts.Metadata.Snapshot().NodeName(id) }
 
+// send sends a Paxos request to an acceptor, or handles it locally if the acceptor is this node.
 func (d *Decider) send(ctx context.Context, to ring.NodeID, req *pb.Decide) (*pb.DecideReply, error) {
 	if to == d.opts.ID {
 		return d.Handle(ctx, to, req)

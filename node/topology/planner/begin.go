@@ -87,9 +87,9 @@ func (v *View) toRingChange(c *pb.RingChange) (ring.Change, error) {
 	return out, nil
 }
 
-// checkReadyToJoin is a stricter checkCanJoin, used when a rebalance starts. From then on, requests
-// are routed to the joining node. They would fail if the node were not ready, or if some member
-// could not reach it yet.
+// checkReadyToJoin returns an error unless node n may join, is ready, and is reachable from all
+// members that responded. Once the rebalance starts, requests are routed to n. They would fail if n
+// were not ready, or if some member could not reach it yet.
 func (v *View) checkReadyToJoin(n Node) error {
 	if err := v.checkCanJoin(n); err != nil {
 		return err

@@ -39,6 +39,7 @@ func (e *Error) Error() string { return e.Message }
 // Unwrap returns the sentinel.
 func (e *Error) Unwrap() error { return e.Err }
 
+// refusef returns an ErrRefused with a formatted message for the operator.
 func refusef(format string, args ...any) error {
 	return &Error{ErrRefused, fmt.Sprintf(format, args...)}
 }
@@ -62,7 +63,8 @@ type Node struct {
 type Bucket struct {
 	ID   uint64
 	Name string
-	// N is the replication factor, and Group is the bucket's replication group in the epoch.
+	// N is the replication factor. Group is the ID of the bucket's replication group, the set of
+	// buckets that share its replica placement.
 	N, Group int
 	// R and W are the default read and write consistency: a replica count or a level such as
 	// ring.Majority.
@@ -83,7 +85,7 @@ type View struct {
 	// LivenessResponders lists the names of the other members that reported which nodes they can
 	// reach. It is nil if no member was queried.
 	LivenessResponders []string
-	// Staged lists the changes that are currently staged.
+	// Staged lists the topology changes that the next rebalance will apply.
 	Staged []*pb.RingChange
 }
 
@@ -92,8 +94,8 @@ func (v *View) isMember(id ring.NodeID) bool {
 	return ok
 }
 
-// matches reports whether n has the given ID or, if id is empty, whether name is n's name or its ID
-// in text form.
+// matches reports whether n is the requested node. If id is set, it must equal n's ID. Otherwise,
+// the name argument must equal either n's name or n's ID in text form.
 func (n *Node) matches(id []byte, name string) bool {
 	return string(n.ID[:]) == string(id) || len(id) == 0 && (n.Name == name || n.ID.String() == name)
 }

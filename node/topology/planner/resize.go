@@ -73,7 +73,8 @@ func (b Bucket) checkQuorums(n int) error {
 	return nil
 }
 
-// toResize converts a staged change to a ring.Resize and validates it against the new layout.
+// toResize converts a staged change of a bucket's replication factor to a ring.Resize. It checks
+// that the new layout (next) has enough nodes, and that the bucket's R and W remain valid.
 func (v *View) toResize(c *pb.RingChange, next *ring.Layout) (ring.Resize, error) {
 	b, err := v.findBucket(c)
 	if err != nil {

@@ -75,9 +75,9 @@ func (v *View) checkCanJoin(n Node) error {
 	return nil
 }
 
-// validateReplace validates a node replacement and completes out. A dead member can be replaced
-// without naming a replacement: a node that has lost its disk restarts under its old name, possibly
-// after the change is staged.
+// validateReplace validates a request to replace a member (old). It fills in and returns the change
+// to stage (out). If the member is dead, the request need not name a replacement. This covers a
+// node that has lost its disk and restarts under its old name, possibly after the change is staged.
 func (v *View) validateReplace(req *pb.RingChange, old Node, out *pb.RingChange) (*pb.RingChange, error) {
 	observers := old.seenAliveBy()
 	out.Gone = len(observers) == 0
@@ -96,6 +96,7 @@ func (v *View) validateReplace(req *pb.RingChange, old Node, out *pb.RingChange)
 	return out, v.checkCanJoin(replacement)
 }
 
+// validateSplit validates a request to increase the number of partitions.
 func (v *View) validateSplit(req *pb.RingChange) (*pb.RingChange, error) {
 	want, have := int(min(req.GetPartitions(), 2*ring.MaxPartitions)), v.Epoch.Partitions()
 	if want <= have || want > ring.MaxPartitions || bits.OnesCount(uint(want)) != 1 {
