@@ -71,21 +71,21 @@ type Options struct {
 	Hosts   []string
 	Now     func() time.Time
 	Log     *slog.Logger
-	Store   Store
-	Issuers Issuers
+	Store   Store   // persists the credentials obtained with a join token
+	Issuers Issuers // the nodes to ask for a certificate
 }
 
 // Manager holds the node's current certificate and trusted CAs.
 type Manager struct {
 	opts     Options
 	current  atomic.Pointer[certState]
-	reloadCh chan struct{}
+	reloadCh chan struct{} // wakes Run for an immediate reload
 }
 
 // certState is the immutable result of loading the directory once.
 type certState struct {
 	files      dirFiles
-	trust      identity.TrustPolicy
+	trust      identity.TrustPolicy // verifies the certificates of nodes and clients
 	nodeCert   tls.Certificate
 	caExpires  time.Time   // earliest expiration among the CAs in nodeCert's chain
 	issuedAt   time.Time   // zero unless this node issued its own certificate
@@ -170,7 +170,8 @@ func (k *Manager) Reload(ctx context.Context) (changed bool, err error) {
 	return true, nil
 }
 
-// reloadEnrolled implements Reload for a node whose certificate is issued by another node.
+// reloadEnrolled implements Reload for a node whose certificate is issued by another node. It
+// renews the certificate if necessary, or redeems a new join token (files[4]).
 func (k *Manager) reloadEnrolled(ctx context.Context, current *enrollment, files dirFiles) (changed bool, err error) {
 	next, err := k.refreshEnrollment(ctx, current, files[4])
 	if next.tokenHash == current.tokenHash && next.Encode() == current.Encode() {
@@ -360,6 +361,8 @@ func (k *Manager) ClientTLS(protocol string, others ...identity.Kind) *tlsconn.L
 	return &tlsconn.Layer{AllowPlaintext: true, Server: server}
 }
 
+// serverConfig returns a TLS server configuration that always presents the node's current
+// certificate. A client certificate must be trusted and be of one of the given kinds.
 func (k *Manager) serverConfig(auth tls.ClientAuthType, kinds ...identity.Kind) *tls.Config {
 	return &tls.Config{
 		MinVersion: tls.VersionTLS13, ClientAuth: auth, SessionTicketsDisabled: true,

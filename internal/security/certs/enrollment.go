@@ -35,9 +35,9 @@ const (
 	// third.
 	issuedCertTTL = 90 * 24 * time.Hour
 	// MaxTokenTTL is the maximum lifetime of a join token, and thus of the certificate inside it.
-	// An issuer recognizes a join token's certificate by this short lifetime. It needs to, because
-	// a requester with the name of a removed node may enroll with a join token, but may not renew a
-	// regular certificate.
+	// The signing node uses this short lifetime to distinguish a join token's certificate from a
+	// regular one. The difference matters if the requester has the name of a removed node: it may
+	// enroll with a join token, but may not renew a regular certificate.
 	MaxTokenTTL = 7 * 24 * time.Hour
 	// signTimeout limits the signing exchange with one issuer.
 	signTimeout = 5 * time.Second
@@ -51,8 +51,8 @@ const (
 
 // enrollment holds the credentials that a node obtained with a join token.
 type enrollment struct {
-	identity.Ticket
-	tokenHash string // hash of the redeemed join token
+	identity.Ticket        // the node's certificate and key, trusted CAs and issuer addresses
+	tokenHash       string // hash of the redeemed join token
 }
 
 func hashToken(token []byte) string {
@@ -126,7 +126,7 @@ func (k *Manager) redeemJoinToken(ctx context.Context, token []byte) (*enrollmen
 // a stolen certificate.
 type outdatedCAError struct{ remedy string }
 
-// Error includes the remedy.
+// Error describes the problem and tells the operator how to get a new join token.
 func (e *outdatedCAError) Error() string {
 	return "the cluster's CA was rotated, but this node's certificate is from the old CA; " + e.remedy +
 		" and save it as " + JoinTokenFile
@@ -151,9 +151,9 @@ func (k *Manager) refreshEnrollment(ctx context.Context, current *enrollment, to
 	return &enrollment{ticket, current.tokenHash}, err
 }
 
-// saveEnrollment persists h, or deletes the stored enrollment if h is nil. A node deletes its
-// enrollment after switching to certificate files. Otherwise, the node would revert to the old
-// enrollment whenever its certificate directory was briefly empty.
+// saveEnrollment persists the credentials that this node obtained with a join token, or deletes
+// them if h is nil. A node deletes them after switching to certificate files. Otherwise, it would
+// revert to the old credentials whenever its certificate directory was briefly empty.
 func (k *Manager) saveEnrollment(h *enrollment) error {
 	var text []byte
 	if h != nil {

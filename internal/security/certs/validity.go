@@ -36,9 +36,9 @@ func (k *Manager) Validity() Validity {
 	return v
 }
 
-// chainExpiry computes Validity.CAExpires for a DER-encoded chain, leaf first. If several chains
-// lead to trusted roots, it uses the one that stays valid longest. Other trusted CAs, such as the
-// old one during a rotation, do not count.
+// chainExpiry returns the earliest expiration time among the CAs that a certificate depends on. der
+// is the DER-encoded chain, leaf first. If several chains lead to trusted roots, it uses the one
+// that stays valid longest. Other trusted CAs, such as the old one during a rotation, do not count.
 func chainExpiry(der [][]byte, trust identity.TrustPolicy) (latest time.Time, err error) {
 	presented, err := parseChain(der)
 	if err != nil {
