@@ -26,6 +26,8 @@ func (g *Gate) ClusterServiceDesc() *grpc.ServiceDesc {
 	return g.adminServiceDesc(pb.Cluster_ServiceDesc)
 }
 
+// adminServiceDesc returns a copy of desc whose unary handlers check the caller before they decode
+// the request (see receiveAdminRequest).
 func (g *Gate) adminServiceDesc(desc grpc.ServiceDesc) *grpc.ServiceDesc {
 	desc.Methods = slices.Clone(desc.Methods)
 	for i := range desc.Methods {
@@ -38,6 +40,8 @@ func (g *Gate) adminServiceDesc(desc grpc.ServiceDesc) *grpc.ServiceDesc {
 	return &desc
 }
 
+// receiveAdminRequest authenticates the caller, then receives the request and decodes it into req.
+// A large request is decoded only if the caller has permission for the method.
 func (g *Gate) receiveAdminRequest(ctx context.Context, method string, req any, receive func(any) error) error {
 	if err := g.checkClusterID(ctx); err != nil {
 		return err

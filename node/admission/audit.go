@@ -64,6 +64,7 @@ var auditTargetByMethod = map[string]func(req any) string{
 // maxAuditFieldBytes limits the request-derived text in an audit log entry.
 const maxAuditFieldBytes = 500
 
+// noAuditTarget is the entry of auditTargetByMethod for methods that log an empty target field.
 func noAuditTarget(any) string { return "" }
 
 // wholeRequest is the identity function, for use as the extract argument of auditTargetFunc.
@@ -80,11 +81,15 @@ func auditTargetFunc[R, P any](extract func(R) P, format func(P) string) func(an
 	}
 }
 
+// formatUndo returns the audit target of an undo: the bucket and the time window of writes to
+// revert.
 func formatUndo(r *pb.StartUndoRequest) string {
 	formatTime := func(ms int64) string { return time.UnixMilli(ms).UTC().Format(time.RFC3339) }
 	return r.GetBucket() + " from " + formatTime(r.GetFromMs()) + " to " + formatTime(r.GetToMs())
 }
 
+// formatCreatedToken returns the audit target for a new bearer token or access key. It names the
+// user.
 func formatCreatedToken(r *pb.CreateTokenRequest) string {
 	if r.GetAccessKey() {
 		return "access key for " + r.GetUser()
@@ -184,7 +189,8 @@ func (g *Gate) appendCallerTokenID(ctx context.Context, attrs []any) []any {
 	return attrs
 }
 
-// auditTokenIDKey is the context key for a *string that AuditTokenID sets.
+// auditTokenIDKey is the context key for a *string in which a handler stores the ID of the token
+// that it issued or revoked. The ID then appears in the call's audit entry.
 type auditTokenIDKey struct{}
 
 // AuditTokenID adds the ID of the token that a call issues or revokes to the call's audit entry.
@@ -212,11 +218,15 @@ type denialLog struct {
 
 const denialLogInterval = 10 * time.Second
 
+// recordDenial counts a call that failed authentication or authorization, both in the metrics and
+// in the audit log's periodic summary.
 func (g *Gate) recordDenial(ctx context.Context, method string, cause error) {
 	g.opts.Metrics.RecordAuthDenial()
 	g.logDenial(ctx, &g.denials, "refused", method, cause)
 }
 
+// logDenial counts a denied call in r. At most once per denialLogInterval, it also writes an audit
+// entry with this call and the count since the previous entry.
 func (g *Gate) logDenial(ctx context.Context, r *denialLog, event, method string, cause error) {
 	r.numSinceLastEntry.Add(1)
 	r.limiter.Do(func() {

@@ -63,8 +63,11 @@ func (g *Gate) InternalContext(ctx context.Context) context.Context {
 	return context.WithValue(context.WithValue(ctx, internalKey{}, true), callerKey{}, "node:"+g.opts.NodeName)
 }
 
+// isInternal reports whether the node itself made the call (see Gate.InternalContext).
 func isInternal(ctx context.Context) bool { return ctx.Value(internalKey{}) != nil }
 
+// authenticate verifies the caller's credentials and returns its user name. It returns "" and no
+// error if the call needs no credentials.
 func (g *Gate) authenticate(ctx context.Context, method string) (user string, err error) {
 	if !g.RequiresCredentials(ctx) || isInternal(ctx) {
 		return "", nil
@@ -125,7 +128,7 @@ func (g *Gate) RequireTLS(ctx context.Context) (addr string, err error) {
 // Caller identifies an authenticated caller. Token is the caller's bearer token, and Expires is
 // that token's expiration time. Both are zero if the caller authenticated with a certificate.
 type Caller struct {
-	Name, Addr string
+	Name, Addr string // user name and remote network address
 	Token      secret.Text
 	Expires    time.Time
 }

@@ -24,7 +24,9 @@ const minIdleBeforeEviction = 2 * time.Second
 // share one of them.
 type LimitListener struct {
 	net.Listener
-	maxConns, maxPerAddress int // maxPerAddress 0 means unlimited
+	// maxConns caps all connections of the port. maxPerAddress caps those from one public IP
+	// address, and is 0 if there is no such cap.
+	maxConns, maxPerAddress int
 	monotonicNow            func() time.Duration
 	rejections              *RejectionCounter
 
@@ -130,8 +132,10 @@ type trackedConn struct {
 	listener   *LimitListener
 	publicAddr netip.Addr // the remote IP address if it is public, and zero otherwise
 	// lastActive is the monotonic time of the last read or write.
-	lastActive       atomic.Int64
-	established      atomic.Bool // the client has sent data; see updateEstablished
+	lastActive atomic.Int64
+	// established is set once the client has sent plaintext data or answered the server in the TLS
+	// handshake. Connections that are not established are evicted first.
+	established      atomic.Bool
 	serverHasWritten atomic.Bool // the server has written to the connection
 	// readStarted is set after the first read. Only the reading goroutine accesses it.
 	readStarted bool

@@ -46,8 +46,10 @@ type Gate struct {
 	peerReadPool         *inflight.MemoryPool  // memory for large items that are read for other nodes
 	waitingRequests      *inflight.Gate        // limits the large requests that wait to be received
 	waitingForwarded     *inflight.Gate        // limits the forwarded writes that wait for forwardedPool
-	smallRequests        *inflight.Gate        // limits the total size of values up to LargeMessageBytes
-	adaptiveLimit        *adaptive.Limiter     // concurrency limit for single-item requests with small values
+	// smallRequests limits the combined size of the small requests in flight. A request is small if
+	// it carries at most LargeMessageBytes of values.
+	smallRequests *inflight.Gate
+	adaptiveLimit *adaptive.Limiter // concurrency limit for single-item requests with small values
 	// denials logs periodic summaries of denied calls. dryRunDenials does the same for allowed
 	// calls that would be denied if TLS were required.
 	denials, dryRunDenials denialLog
@@ -59,8 +61,8 @@ type Gate struct {
 
 // Options holds the configuration and dependencies of a Gate.
 type Options struct {
-	NodeName       string // this node's name
-	RequestTimeout time.Duration
+	NodeName       string        // this node's name
+	RequestTimeout time.Duration // timeout for requests that have no deadline of their own
 	// MaxInFlight and MaxInFlightBytes are the --max-in-flight and --max-in-flight-bytes settings.
 	MaxInFlight      int
 	MaxInFlightBytes int64
@@ -75,10 +77,10 @@ type Options struct {
 	Log            *slog.Logger
 	AuditLog       *slog.Logger // audit log; defaults to Log
 	Cluster        Cluster
-	Status         Status
-	Access         Access
-	ExposurePolicy ExposurePolicy
-	Latency        LatencyObserver
+	Status         Status          // reports whether the node is ready to serve
+	Access         Access          // verifies credentials and permissions
+	ExposurePolicy ExposurePolicy  // decides whether callers at public IP addresses must authenticate
+	Latency        LatencyObserver // receives the latency of small single-item requests
 	// RequireAuth requires all callers to connect with TLS and authenticate.
 	RequireAuth bool
 	// EnforcePermissions denies calls that the user has no permission for. DryRunPermissions only
@@ -93,6 +95,7 @@ type Options struct {
 type Cluster interface {
 	// ClusterID returns the id of the node's cluster. known is false until the node has joined one.
 	ClusterID() (id [16]byte, known bool)
+	// Name returns a node's name, for error messages.
 	Name(ring.NodeID) string
 	// KeyToken returns a key's ring token, or 0 if the bucket is unknown.
 	KeyToken(bucket string, partitionKey []byte) uint64
@@ -193,8 +196,8 @@ func (g *Gate) Enter(ctx context.Context, method string, req any) (_ context.Con
 }
 
 // CheckAccess authenticates and authorizes a call. Unlike Enter, it applies no concurrency limit
-// and sets no deadline. It serves early permission checks, and reads whose result is already
-// available.
+// and sets no deadline. Use it to check permissions before starting work, or before returning a
+// result that is already available, such as a cached item.
 func (g *Gate) CheckAccess(ctx context.Context, method string, req any) error {
 	ctx, err := g.authorize(ctx, method, req)
 	if err == nil {
@@ -356,9 +359,9 @@ func isShortRequest(op string, size int) bool {
 			op == "increment")
 }
 
-// maxReplyMargin is the most by which the node's deadline for a request precedes the caller's. The
-// node's timeout error reports how far the request got. Timing out early lets that error arrive
-// while the caller is still waiting.
+// maxReplyMargin limits how much earlier than its caller the node times out a request. The node's
+// timeout error reports how far the request got. Timing out early lets that error arrive while the
+// caller is still waiting.
 const maxReplyMargin = 25 * time.Millisecond
 
 // WithRequestDeadline returns a context that expires shortly before the deadline of ctx, or after
@@ -366,10 +369,10 @@ const maxReplyMargin = 25 * time.Millisecond
 func (g *Gate) WithRequestDeadline(ctx context.Context) (context.Context, context.CancelFunc) {
 	deadline, ok := ctx.Deadline()
 	if ok {
-		// Never move the deadline later, as a negative margin would if the deadline has already
-		// passed. A child context with a later deadline than its parent's waits for the parent to
-		// expire. On a KV.Session stream the parent never does: it reports a deadline but has no
-		// timer (see Call.ReportedDeadline).
+		// Clamp the margin at zero. If the deadline has passed, the margin would be negative, and
+		// the child context would get a later deadline than ctx. Such a child relies on ctx to
+		// expire first. But on a KV.Session stream, ctx has no timer and never expires (see
+		// Call.ReportedDeadline).
 		deadline = deadline.Add(-max(0, min(time.Until(deadline)/10, maxReplyMargin)))
 	} else {
 		deadline = time.Now().Add(g.opts.RequestTimeout)
@@ -446,6 +449,7 @@ func (g *Gate) CheckServingPeers() error {
 	return g.notReadyError(g.opts.Status.NotServingPeersReason())
 }
 
+// notReadyError returns a NOT_READY error with the given reason, or nil if reason is empty.
 func (g *Gate) notReadyError(reason string) error {
 	if reason != "" {
 		return rpcerr.NotReady("node %s is not ready: %s", g.opts.NodeName, reason)

@@ -47,8 +47,9 @@ type Call struct {
 	context.Context
 	// Quota is the memory reserved for the request's large messages.
 	Quota inflight.Reservation
-	// ReportedDeadline, if nonzero, is the time that the Deadline method returns. Call starts no
-	// timer for it. The deadline is enforced by the child context that Gate.Enter creates.
+	// ReportedDeadline, if nonzero, is the time that the Deadline method returns. A Call has no
+	// timer, so it is not canceled at that time. The child context that Gate.Enter creates enforces
+	// the deadline.
 	ReportedDeadline time.Time
 	// ReceivedAt, if nonzero, is when the node read the request, and latency is measured from then.
 	// It is set for client-coordinated reads, which execute so quickly that only their queueing
@@ -58,13 +59,15 @@ type Call struct {
 	// early if the request turns out to be large, because the limiter measures how long permits are
 	// held, and would mistake a wait for memory for overload.
 	limiterPermit *adaptive.Permit
-	// requestedMemoryQuota is set once the request has asked to wait for a memory quota.
+	// requestedMemoryQuota is set once the request has asked to wait for a memory quota. Its
+	// latency is then not reported to Options.Latency, which tracks only small requests.
 	requestedMemoryQuota atomic.Bool
 	// RejectLargeReads makes a read of a large item fail instead of waiting for memory. It is set
 	// for reads on a KV.Session stream, where a large reply would delay the other calls that share
 	// the stream.
 	RejectLargeReads bool
-	// Forwarded marks a call from another node, which has already reserved memory for it.
+	// Forwarded is set if the request came from another node instead of a client. That node has
+	// already reserved memory for the client's request, so Gate.ReserveMemory skips this call.
 	Forwarded bool
 	// Traceparent is the request's W3C traceparent header, if any.
 	Traceparent           string
@@ -78,6 +81,7 @@ type Call struct {
 	reportEmitted bool            // the report was emitted; later updates are ignored
 }
 
+// clientCallKey is the context key for the request's *Call.
 type clientCallKey struct{}
 
 // Value implements context.Context. It returns c for clientCallKey.
@@ -105,9 +109,9 @@ func (c *Call) timeLeft(fallback time.Duration) time.Duration {
 	return fallback
 }
 
-// WrapReply returns the message to send for reply, and arranges to release the call's quota. A
-// small reply releases it immediately. A large one holds it until the reply has been sent, but at
-// most for maxHold, because the client may be slow or gone.
+// WrapReply returns the message to pass to gRPC for reply, and arranges to release the call's
+// memory quota. For a small reply, the quota is released immediately. For a large reply, it is
+// released once the reply has been sent, or after maxHold if the client is slow or gone.
 func (c *Call) WrapReply(reply proto.Message, maxHold time.Duration) any {
 	if proto.Size(reply) <= LargeMessageBytes {
 		c.Quota.Release()
@@ -131,6 +135,7 @@ func ClientCallFromContext(ctx context.Context) *Call {
 	return c
 }
 
+// callFromContext returns the Call in ctx, whether it came from a client or another node, or nil.
 func callFromContext(ctx context.Context) *Call {
 	c, _ := ctx.Value(clientCallKey{}).(*Call)
 	return c
@@ -152,6 +157,7 @@ func (g *Gate) ReserveMemory(ctx context.Context, size int) error {
 	return g.waitForQuota(ctx, c, &c.Quota, g.opts.MemoryPool, quotaBytes(size))
 }
 
+// rejectLargeReadsKey is the context key that WithoutLargeReads sets.
 type rejectLargeReadsKey struct{}
 
 // WithoutLargeReads returns a context in which reading a large item fails instead of waiting for
@@ -180,9 +186,10 @@ func (g *Gate) ReserveForwarded(ctx context.Context, call *Call, valueBytes, sto
 	return g.waitForQuota(ctx, call, &call.Quota, g.forwardedPool, quotaBytes(size))
 }
 
-// maxWaitingForwardedBytes limits the total value size of the forwarded writes that are waiting for
-// a memory quota. Waiting writes count against Memory.PeerRequests, the bound on all requests from
-// peers. They may use only half of it, so that writes from coordinators to this replica still fit.
+// maxWaitingForwardedBytes returns how many bytes of values all forwarded writes together may hold
+// while they wait for a memory quota. Those bytes count against Memory.PeerRequests, the memory for
+// all requests from other nodes. Waiting writes get only half of that memory, so that this node can
+// still accept replica writes from coordinators.
 func maxWaitingForwardedBytes(o Options) int64 { return int64(o.Memory.PeerRequests) / 2 }
 
 // ReservePeerRead blocks until the node has memory to read a large item of size bytes for another
@@ -196,7 +203,8 @@ func (g *Gate) ReservePeerRead(ctx context.Context, size int) error {
 // HasMemoryLimit reports whether the node runs under a memory limit.
 func (g *Gate) HasMemoryLimit() bool { return g.opts.Memory.Limit > 0 }
 
-// tryAcquire counts a request with size bytes of values as in flight, or fails immediately.
+// tryAcquire counts a request against the limits on in-flight requests and bytes. size is the total
+// size of the request's values. If a limit is reached, it fails without waiting.
 func (g *Gate) tryAcquire(size int) (release func(), err error) {
 	release, err = g.inFlightLimiter.TryAcquire(int64(size))
 	if err != nil || !g.HasMemoryLimit() || size == 0 || size > LargeMessageBytes {
@@ -217,8 +225,8 @@ func (g *Gate) TryReserveMemory(ctx context.Context, size int) bool {
 	return c == nil || c.Quota.TryGrow(g.opts.MemoryPool, quotaBytes(size))
 }
 
-// quotaBytes returns the quota for a message of size bytes. It rounds up, because the replicas of
-// an item may differ slightly in size.
+// quotaBytes returns the memory to reserve for a message of size bytes and its in-memory copies. It
+// rounds size up to the next MiB, because the replicas of an item may differ slightly in size.
 func quotaBytes(size int) int64 {
 	return memoryAmplification * int64(size/LargeMessageBytes+1) * LargeMessageBytes
 }
@@ -267,6 +275,8 @@ func (g *Gate) TransactionsServiceDesc() *grpc.ServiceDesc {
 	return g.dataServiceDesc(pb.Transactions_ServiceDesc)
 }
 
+// dataServiceDesc returns a copy of desc whose unary handlers authenticate the caller, reserve
+// memory before they decode a large request, and release that memory after replying.
 func (g *Gate) dataServiceDesc(desc grpc.ServiceDesc) *grpc.ServiceDesc {
 	desc.Methods = slices.Clone(desc.Methods)
 	for i := range desc.Methods {

@@ -71,9 +71,10 @@ func (g *Gate) ReceiveMessage(call *Call, r *frames.MessageReader, m any) error 
 	return g.receive(call, size, m, r.ReadBody)
 }
 
-// receive calls read to obtain a message, and decodes the message into req. expectedSize is its
-// announced size, or 0 if unknown. A large message is charged to undecodedRequestPool until it has
-// been decoded: from before it is read if its size is known, and from its arrival otherwise.
+// receive calls read to obtain a message, and decodes the message into req. expectedSize is the
+// size that the client announced, or 0 if unknown. A large message holds memory from
+// undecodedRequestPool until it is decoded. That memory is reserved before the read if the size is
+// known, and after the read otherwise.
 func (g *Gate) receive(call *Call, expectedSize int, req any, read func(*frames.RawMessage) error) error {
 	var expectedQuota, actualQuota inflight.Reservation
 	defer expectedQuota.Release()
@@ -110,9 +111,9 @@ func (g *Gate) receive(call *Call, expectedSize int, req any, read func(*frames.
 	return nil
 }
 
-// waitToReceive blocks until quota covers the receive buffers of a large request. A waiting request
-// still uses memory, because the client fills the stream's flow control window. Under a memory
-// limit, the number of waiting requests is therefore limited too.
+// waitToReceive blocks until it has reserved, in quota, the memory to receive a large request of
+// size bytes. Even a waiting request uses memory, because the client fills the stream's flow
+// control window. A node with a memory limit therefore also limits the number of waiting requests.
 func (g *Gate) waitToReceive(call *Call, quota *inflight.Reservation, size int) error {
 	if err := g.CheckServing(); err != nil {
 		return err

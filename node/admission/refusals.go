@@ -14,8 +14,8 @@ import (
 )
 
 // Limits on the audit entries for refused administrative calls in one denialLogInterval. The limit
-// per user keeps one user's flood from hiding the refusals of others. Refusals above the limits
-// are only counted, in the entries of denialLog.
+// per user keeps one user's flood from hiding the refusals of others. A refusal above the limits
+// gets no entry of its own. It is only counted in a periodic summary (see denialLog).
 const (
 	maxRefusalEntriesPerUser = 100
 	maxRefusalEntries        = 1000

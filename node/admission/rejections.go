@@ -29,7 +29,7 @@ const rejectionLogInterval = 10 * time.Second
 
 // RejectionCounter counts and logs the connections that a port closed because of a limit.
 type RejectionCounter struct {
-	port          string
+	port          string // name of the port, for logs and metric labels
 	log           *slog.Logger
 	countByReason [numRejectReasons]atomic.Uint64
 	logLimiter    rate.Sometimes

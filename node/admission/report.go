@@ -33,6 +33,7 @@ type Tracer interface {
 	Add(r *pb.SlowRequest, parent string, ended time.Time)
 }
 
+// shouldTrace decides whether to trace a request. parent is its traceparent header, if any.
 func (g *Gate) shouldTrace(parent string) bool {
 	return g.opts.Tracer != nil && g.opts.Tracer.ShouldSample(parent)
 }
@@ -64,8 +65,9 @@ func IsTraced(ctx context.Context) bool {
 	return c != nil && c.traced
 }
 
-// RecordExplain adds a just-completed coordinator trace to the request's report. It takes ownership
-// of x.
+// RecordExplain adds x to the slow-request or trace report of the request in ctx. x is the
+// coordinator's trace of a quorum operation that has just ended. The caller must not use x
+// afterward.
 func RecordExplain(ctx context.Context, x *pb.Explain) {
 	callFromContext(ctx).updateReport(func(c *Call) {
 		now := time.Now()

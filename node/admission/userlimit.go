@@ -7,8 +7,8 @@ import (
 	"github.com/starling-db/starling/internal/limit/inflight"
 )
 
-// acquireUserSlot counts a request against its user's concurrency limit. The limit applies only if
-// permissions are enforced, because otherwise any caller can act as any user.
+// acquireUserSlot counts a request against its user's concurrency limit. If permissions are not
+// enforced, any caller can act as any user, so the limit is skipped.
 func (g *Gate) acquireUserSlot(ctx context.Context, op string, size int, now time.Time) (inflight.UserSlot, error) {
 	if !g.opts.EnforcePermissions {
 		return inflight.UserSlot{}, nil
