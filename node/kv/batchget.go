@@ -111,7 +111,7 @@ func (s *Service) tryBatchedRead(ctx context.Context, req *pb.BatchGetRequest) [
 // items are read. It assumes that each in-flight read returns an item as large as the largest so
 // far, and starts only as many reads as fit in the remaining budget.
 type batchBudget struct {
-	limitBytes int
+	limitBytes int // maximum total size of the items in the response
 
 	mu            sync.Mutex
 	readDone      sync.Cond // broadcast when a read completes or the response is marked full
@@ -202,6 +202,7 @@ func (r *batchBudget) bytes() int {
 	return r.usedBytes
 }
 
+// overflowError returns the error for an item that does not fit in the BatchGet response.
 func (r *batchBudget) overflowError() error {
 	return &rpcerr.Fault{
 		Code: codes.ResourceExhausted, Reason: pb.Reason_REASON_OVERLOADED,

@@ -93,10 +93,10 @@ type writeBatch struct {
 	// rule out PutBatch.
 	common *write
 
-	writes  []coordinator.BatchWrite
-	indexes []int // indexes[i] is the position of writes[i] in the request
-	// wildcards lists the positions in writes of the writes that replace all existing versions (see
-	// wildcardContext). resolveWildcards must read those items to obtain their causal contexts.
+	writes  []coordinator.BatchWrite // writes queued for Coordinator.PutBatch
+	indexes []int                    // indexes[i] is the position of writes[i] in the request
+	// wildcards holds indexes into the writes slice. Each marks a write that replaces all existing
+	// versions (see wildcardContext), so its item must first be read to obtain a causal context.
 	wildcards []int
 	outcomes  []writeOutcome // one per item of the request
 }
@@ -105,10 +105,12 @@ type writeBatch struct {
 type writeOutcome struct {
 	response *pb.PutResponse
 	err      error
-	// attempted is set if PutBatch may have applied the write without completing it.
+	// attempted holds the write if PutBatch began it but did not complete it. The write may have
+	// taken effect, so its retry must reuse the request ID and causal context.
 	attempted *coordinator.BatchWrite
 }
 
+// newWriteBatch returns an empty batch for a request with n items.
 func (s *Service) newWriteBatch(ctx context.Context, bucket string, o *pb.WriteOptions, n int) (*writeBatch, error) {
 	if n > maxBatchItems {
 		return nil, rpcerr.Invalid(pb.Reason_REASON_INVALID_ARGUMENT,
@@ -128,8 +130,8 @@ func (s *Service) newWriteBatch(ctx context.Context, bucket string, o *pb.WriteO
 	return b, nil
 }
 
-// addPut queues the put at index i of the request for PutBatch. It leaves a put that is invalid or
-// keeps the item's TTL to runRemaining.
+// addPut queues the put at index i of the request for PutBatch. It skips a put that is invalid or
+// that keeps the item's current TTL. runRemaining later executes the skipped puts individually.
 func (b *writeBatch) addPut(i int, item *pb.BatchPutItem) {
 	if b.common == nil || b.s.checkValueSize(len(item.GetValue())) != nil {
 		return
@@ -186,8 +188,8 @@ func (b *writeBatch) run(ctx context.Context) {
 	}
 }
 
-// readQuorum returns a count k such that any k owners satisfy the read consistency level. The level
-// is the request's R, or else the bucket's.
+// readQuorum returns how many owners are enough to satisfy the read consistency level, whichever
+// owners they are. The level is the request's R, or else the bucket's.
 func (b *writeBatch) readQuorum() int {
 	bucket, o := b.common.bucket, b.common.options
 	r, err := b.s.resolveRequestLevel("R", o.GetR(), bucket.R, bucket.N, o.GetDatacenter())
@@ -197,8 +199,9 @@ func (b *writeBatch) readQuorum() int {
 	return max(1, ring.RequiredResponses(r, bucket.N))
 }
 
-// resolveWildcards reads the causal contexts of the writes that replace all existing versions. It
-// removes the writes whose items GetBatch could not read.
+// resolveWildcards obtains causal contexts for the writes that replace all existing versions, by
+// reading their items. If an item cannot be read, its write is removed from b.writes and later
+// executed individually.
 func (b *writeBatch) resolveWildcards(ctx context.Context) {
 	if len(b.wildcards) == 0 {
 		return
@@ -280,10 +283,10 @@ func (b *writeBatch) retry(
 		req.GetDelete().RequestId, req.GetDelete().Context = id, token
 	}
 	b.s.dispatchWrite(ctx, &w, req, func(resp *pb.PutResponse, err error) {
-		// Repeated means that the client has sent this request before. Here the earlier attempt
-		// came from this node's PutBatch (which skips client retries), so clear the flag. Keep it
-		// only if the write had a TTL and has since been overwritten. Its expiration time is then
-		// unknown, and without the flag the response would suggest that it never expires.
+		// The Repeated flag tells the client that it has sent this request before. Here this node
+		// made the earlier attempt (PutBatch skips client retries), so clear the flag. The
+		// exception is a write with a TTL that has since been overwritten. Its expiration time is
+		// unknown and reported as 0, which without the flag would mean "never expires".
 		if err == nil && (w.TTL == 0 || resp.GetExpiresAtMs() != 0) {
 			resp.Repeated = false
 		}

@@ -17,8 +17,8 @@ import (
 	"github.com/starling-db/starling/ring"
 )
 
-// maxCurrentValueBytes is the largest value that is included in a rejected conditional write's
-// response or in a WaitChange response.
+// maxCurrentValueBytes applies to responses that report an item's current value: those of
+// WaitChange and of rejected conditional writes. A larger value is omitted from the response.
 const maxCurrentValueBytes = 64 << 10
 
 // conditionalWrite is a validated conditional write to an item in a linearizable bucket.
@@ -27,10 +27,12 @@ type conditionalWrite struct {
 	coordinator.Change
 }
 
+// contendedKey is the context key that WithContention sets.
 type contendedKey struct{}
 
-// WithContention returns a context for in-process Change calls on an item that other nodes are
-// probably writing too. Such calls go to one common coordinator, at the cost of a network hop.
+// WithContention returns a context for in-process conditional writes (Change) to an item that other
+// nodes are probably writing too. All nodes send such writes to the same coordinator. That costs a
+// network hop, but avoids competing Paxos proposals.
 func WithContention(ctx context.Context) context.Context {
 	return context.WithValue(ctx, contendedKey{}, true)
 }
@@ -41,6 +43,7 @@ func (s *Service) Change(ctx context.Context, req *pb.ChangeRequest) (*pb.Change
 	return workers.Await(func(done func(*pb.ChangeResponse, error)) { s.startChange(ctx, req, done) })
 }
 
+// startChange is the asynchronous form of Change, which performs a conditional write.
 func (s *Service) startChange(ctx context.Context, req *pb.ChangeRequest, done func(*pb.ChangeResponse, error)) {
 	var err error
 	if req.RequestId, err = s.ensureRequestID(req.GetRequestId()); err != nil {

@@ -13,8 +13,9 @@ import (
 	"github.com/starling-db/starling/ring"
 )
 
-// resolveRequestLevel resolves a request's consistency level as resolveLevel does. It also rejects
-// LocalOne and LocalQuorum if the request names a datacenter other than this node's.
+// resolveRequestLevel converts a request's consistency level to a replica count or a named level;
+// see resolveLevel for the parameters. It rejects LocalOne and LocalQuorum if the request names a
+// datacenter other than this node's.
 func (s *Service) resolveRequestLevel(
 	param string, c *pb.Consistency, def, replicas int, datacenter string,
 ) (int, error) {

@@ -54,8 +54,8 @@ func (s *Service) parseIncrement(ctx context.Context, req *pb.IncrementRequest) 
 	return w, nil
 }
 
-// parseTally returns the tally in req: one writer's running total for the counter. id is the
-// request ID.
+// parseTally returns the tally in req, which is the running total of one writer's increments to the
+// counter. If req names no writer, the request ID (id) serves as the ID of a single-use writer.
 //
 // A writer's ID contains its expiration time, which may be at most CounterWriterLifetime after the
 // timestamp of id. The store rejects request IDs that are older than the retry window, so this
@@ -99,6 +99,8 @@ func (w *write) prepareCounterReset(token []byte) (err error) {
 	return nil
 }
 
+// invalidForCounters returns the error for a write that uses a feature that counter buckets lack.
+// what names the feature, such as "a TTL".
 func (w *write) invalidForCounters(what string) error {
 	return rpcerr.Invalid(pb.Reason_REASON_INVALID_ARGUMENT,
 		"bucket %s holds counters, which cannot be written with %s", rpcerr.QuoteTruncated(w.bucket.Name), what)

@@ -136,6 +136,7 @@ func (s *Service) planDirectRead(
 		return nil, read, err
 	}
 	epoch := s.cluster.Epoch()
+	// Column is the API's name for a replication group.
 	group, partition := epoch.Column(b.ID, b.Group), epoch.PartitionOf(ring.TokenOf(item.Bucket, item.Partition))
 	if group != int(req.GetColumn()) {
 		return nil, read, staleClientError("the replication factor of bucket", b.Name)
@@ -165,8 +166,8 @@ func staleClientError(subject, name string) error {
 	return rpcerr.NotReady("the client has outdated information about %s %s", subject, rpcerr.QuoteTruncated(name))
 }
 
-// redirectToGet marks err so that the client retries with an ordinary Get, whose coordinator can
-// handle any replica failure.
+// redirectToGet marks the error of a client-coordinated read, so that the client retries with an
+// ordinary Get. A node then coordinates the read, and can handle any replica failure.
 func redirectToGet(err error) error {
 	if size := rpcerr.OversizedRecordBytes(err); size > 0 {
 		return admission.TooLargeForSessionError(size)

@@ -71,6 +71,7 @@ func (e explainer) traceToProto(t *coordinator.Trace) *pb.Explain {
 	return out
 }
 
+// replicaTrace converts the trace of one request from the coordinator to a replica to protobuf.
 func (e explainer) replicaTrace(m coordinator.TraceMessage) *pb.ReplicaTrace {
 	out := &pb.ReplicaTrace{
 		NodeId: m.Node[:], Node: e.cluster.Name(m.Node), Zone: e.cluster.Zone(m.Node), Fallback: m.Fallback,

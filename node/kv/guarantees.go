@@ -101,7 +101,8 @@ func (g *Guarantees) openSessionToken(text string) (*sessiontoken.Token, error) 
 // the bucket may be so new that this node has not heard of it yet.
 const unknownBucketAge = 24 * time.Hour
 
-// LowWatermark implements sessiontoken.Watermarks.
+// LowWatermark implements sessiontoken.Watermarks. It returns the low watermark of the bucket's
+// partition at the given ring position.
 func (g *Guarantees) LowWatermark(bucket uint64, position ring.Token) causal.HLC {
 	if b, ok := g.s.clusterMetadata.Snapshot().BucketByID(bucket); ok {
 		return g.s.replicas.LowWatermark(b.Group, position)
@@ -109,6 +110,7 @@ func (g *Guarantees) LowWatermark(bucket uint64, position ring.Token) causal.HLC
 	return causal.NewHLC(g.s.clock.WallTime().Add(-unknownBucketAge).UnixMilli(), 0)
 }
 
+// get reads an item with the guarantees of the session token, such as read-your-writes.
 func (g *Guarantees) get(ctx context.Context, req *pb.GetRequest, token *sessiontoken.Token) (*pb.GetResponse, error) {
 	get, err := g.s.parseGet(ctx, req)
 	if err != nil {
@@ -128,8 +130,8 @@ func (g *Guarantees) get(ctx context.Context, req *pb.GetRequest, token *session
 	return g.s.getResponse(get.Policy, get.Item, &res, explain)
 }
 
-// forwardWithToken is like Service.forward, but also sends the session token, if it is not nil. It
-// then overwrites *token with the updated token from the coordinator's reply.
+// forwardWithToken forwards a write to another node, along with the session token if it is not nil.
+// It then overwrites *token with the updated token from that node's reply.
 func (f forwarder) forwardWithToken(
 	ctx context.Context, to ring.NodeID, req *pb.Forward, timeout time.Duration, token *sessiontoken.Token,
 ) (*pb.ForwardReply, error) {

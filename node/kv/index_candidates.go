@@ -60,12 +60,15 @@ func (q *indexQuery) fillPage(ctx context.Context) (token []byte, err error) {
 	}
 }
 
+// reachedLimit reports whether the response page must end, because it has enough items or too many
+// index entries were stale.
 func (q *indexQuery) reachedLimit() bool {
 	return len(q.items) >= q.limit || q.numStale >= maxStaleCandidates
 }
 
-// readCandidates adds the matching items to the response until it reaches a limit or the deadline is
-// near. It returns the number of entries that it examined.
+// readCandidates reads the items that the index entries point to, and adds those that still match
+// to the response. It stops at a limit or near the deadline, and returns the number of entries
+// examined.
 func (q *indexQuery) readCandidates(ctx context.Context, entries [][]byte) (examined int, err error) {
 	for examined < len(entries) && !q.reachedLimit() {
 		batch := min(q.batchSize, len(entries)-examined, q.limit-len(q.items)+q.numStale)
@@ -115,10 +118,11 @@ func (q *indexQuery) readBatch(ctx context.Context, entries [][]byte) (examined 
 	return len(entries), nil
 }
 
-// examine adds item to the response if one of its versions has exactly the given term (the encoded
-// values of the indexed fields). A different term is no match even if it is within the query's
-// bounds, because that term has its own index entry. examine returns false if the item matches but
-// does not fit.
+// examine checks an item against the index entry that pointed to it. term is that entry's encoding
+// of the indexed fields. If a version of the item still has exactly that term, the item is added to
+// the response. Any other term has its own index entry, so it does not count here even if it is
+// within the query's bounds. examine returns false if the item matches but does not fit in the
+// response.
 func (q *indexQuery) examine(ctx context.Context, term []byte, item *pb.Item) bool {
 	size := proto.Size(item)
 	q.maxItemBytes = max(q.maxItemBytes, size)

@@ -104,6 +104,7 @@ func (q *indexQuery) resolveIndex(ctx context.Context, req *pb.QueryIndexRequest
 	}
 }
 
+// parseOptions sets the query's consistency level, read options and item limit from req.
 func (q *indexQuery) parseOptions(req *pb.QueryIndexRequest) error {
 	o := req.GetOptions()
 	if o.GetExplain() || o.GetMode() == pb.QuorumMode_QUORUM_MODE_SLOPPY {
@@ -119,6 +120,7 @@ func (q *indexQuery) parseOptions(req *pb.QueryIndexRequest) error {
 	return err
 }
 
+// parseRange sets the range of index entries to read, from the condition and page token in req.
 func (q *indexQuery) parseRange(req *pb.QueryIndexRequest) error {
 	r, err := q.index.Definition.Range(index.Condition{
 		Equal: req.GetEqual(), From: indexBound(req.GetFrom()), To: indexBound(req.GetTo()), Prefix: req.GetPrefix(),

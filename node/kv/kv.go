@@ -108,9 +108,9 @@ func visibleVersionsAt(s causal.State, now causal.HLC) []*pb.Version {
 // has observed that they are gone.
 func (s *Service) encodeContextToken(policy causal.Policy, item causal.ItemKey, state causal.State) []byte {
 	if policy == causal.Counter {
-		// Counters need no causal context, but return a dummy one so that a client's
-		// read-modify-write fails: counters reject writes that have a context. Without it, the
-		// write would succeed as a plain put and cancel the increments made since the read.
+		// Counters need no causal context. But if none were returned, a client's read-modify-write
+		// would succeed as a plain put and cancel the increments made since the read. Return a
+		// dummy context instead: counters reject any write that has one.
 		return s.sealerProvider.Sealer().Seal(item, causal.AbsentContext())
 	}
 	if len(state.Versions) == 0 {

@@ -76,8 +76,8 @@ func (r preReader) ReadBeforeWrite(ctx context.Context) (causal.State, error) {
 	return got.State, err
 }
 
-// isWeakerLevel reports whether level r requires fewer replies than quorum, which is ring.Majority
-// or a per-datacenter quorum. n is the replication factor.
+// isWeakerLevel reports whether consistency level r requires fewer replies than the level in the
+// quorum argument, which is ring.Majority or a per-datacenter quorum. n is the replication factor.
 func isWeakerLevel(r, quorum, n int) bool {
 	switch {
 	case quorum == ring.LocalQuorum:

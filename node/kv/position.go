@@ -36,11 +36,14 @@ func IndexTokenAfter(
 	return encodePageToken(indexFingerprint(bucketID, ix.ID, r), entry), ok && r.Contains(entry)
 }
 
+// appendRangeKey appends an item's key as range reads encode it: ring token, partition key, sort
+// key.
 func appendRangeKey(dst []byte, bucketID uint64, partitionKey, sortKey []byte) []byte {
 	token := uint64(ring.TokenOf(bucketID, partitionKey))
 	return storage.AppendRangeKey(dst, storage.Key{Token: token, Partition: partitionKey, Sort: sortKey})
 }
 
+// indexFingerprint returns the hash that ties a page token to one index, range and direction.
 func indexFingerprint(bucketID, indexID uint64, r index.Range) []byte {
 	sum := sha256.Sum256(fmt.Appendf(nil, "index %d %d %x %x %t", bucketID, indexID, r.Start, r.End, r.Reverse))
 	return sum[:fingerprintSize]

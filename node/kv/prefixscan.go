@@ -32,11 +32,12 @@ const prefixScanHeartbeat = 250 * time.Millisecond
 // binary search.
 type prefixFilter struct {
 	prefix []byte
-	// next is the response being assembled, and nextBytes is the size of its items. Between pages,
-	// it is at most admission.LargeMessageBytes and so needs no memory quota.
+	// next is the response being assembled, and nextBytes is the size of its items. A response
+	// above admission.LargeMessageBytes is sent before another page is read, so the items kept
+	// between pages need no memory quota.
 	next      *pb.ScanResponse
 	nextBytes int
-	lastSent  time.Time
+	lastSent  time.Time // when the previous response was sent; see prefixScanHeartbeat
 }
 
 // newPrefixFilter returns the filter of a scan that begins at start, or nil if it has no prefix.
@@ -65,8 +66,9 @@ func validateKeyPrefix(prefix []byte) error {
 	return nil
 }
 
-// sendMatches is like sendPage, but for a scan with a prefix. It returns the unfiltered page and
-// the number of matching items, some of which may be sent with a later page.
+// sendMatches reads one page and sends the items whose partition key has the scan's prefix. It
+// returns the unfiltered page and the number of matches. Some matches may stay buffered until a
+// later page.
 func (s *scan) sendMatches(
 	call *admission.Call, read coordinator.PageRequest,
 ) (page coordinator.Page, matched int, err error) {

@@ -24,8 +24,8 @@ import (
 
 // Limits on range reads.
 const (
-	defaultQueryLimit = 1000
-	maxQueryLimit     = 10000
+	defaultQueryLimit = 1000  // items per response if the request sets no limit
+	maxQueryLimit     = 10000 // highest item limit that a request may set
 	// targetResponseBytes is the response size at which a query stops reading and replies. Each
 	// replica reply holds at most admission.LargeMessageBytes bytes, or a single item.
 	targetResponseBytes = 2 << 20
@@ -116,7 +116,8 @@ func (s *Service) Query(ctx context.Context, req *pb.QueryRequest) (*pb.QueryRes
 	}
 }
 
-// deadlineWithin reports whether ctx has a deadline that is less than need away.
+// deadlineWithin reports whether the time left until ctx's deadline is shorter than the given
+// duration. It returns false if ctx has no deadline.
 func deadlineWithin(ctx context.Context, need time.Duration) bool {
 	deadline, ok := ctx.Deadline()
 	return ok && time.Until(deadline) < need
@@ -130,6 +131,7 @@ func ptrOrNil(b []byte) *[]byte {
 	return &b
 }
 
+// queryLimit returns the maximum number of items in the response to req.
 func queryLimit(req *pb.QueryRequest) (int, error) {
 	switch limit := req.GetLimit(); {
 	case limit == 0:
@@ -154,8 +156,8 @@ func (s *Service) newRangeRead(b *metadata.Bucket, o *pb.ReadOptions) (coordinat
 	}, err
 }
 
-// resumeFromToken advances read past the position in a page token. Clients can forge tokens, so the
-// position is checked against the query's bounds.
+// resumeFromToken narrows the key range of a page request, so that it continues after the key in a
+// page token. Clients can forge tokens, so the key is checked against the query's bounds.
 func resumeFromToken(read *coordinator.PageRequest, fingerprint, token []byte) error {
 	last, err := decodePageToken(fingerprint, token)
 	if err != nil {
@@ -168,7 +170,8 @@ func resumeFromToken(read *coordinator.PageRequest, fingerprint, token []byte) e
 	return nil
 }
 
-// resumeAfter advances read past the key last, in the direction of the read.
+// resumeAfter narrows the key range of a page request, so that it continues after the given key. A
+// reverse read continues with smaller keys.
 func resumeAfter(read *coordinator.PageRequest, last []byte) {
 	if read.Reverse {
 		read.End = last
@@ -271,13 +274,13 @@ func (s *Service) Scan(req *pb.ScanRequest, stream grpc.ServerStreamingServer[pb
 type scan struct {
 	kv                   *Service
 	bucket               *metadata.Bucket
-	pageRequest          coordinator.PageRequest
-	pageTokenFingerprint []byte // hash that ties resume tokens to scans of this bucket
-	keysOnly             bool
-	filter               *prefixFilter // nil if the scan has no prefix
-	remainingItems       uint64        // items left before the limit; 0 if there is no limit
-	startToken           ring.Token    // ring token at which the next partition starts or resumes
-	lastKey              []byte        // key to resume after; nil to start at startToken
+	pageRequest          coordinator.PageRequest // settings shared by the reads of all pages
+	pageTokenFingerprint []byte                  // hash that ties resume tokens to scans of this bucket
+	keysOnly             bool                    // omit values and causal contexts
+	filter               *prefixFilter           // nil if the scan has no prefix
+	remainingItems       uint64                  // items left before the limit; 0 if there is no limit
+	startToken           ring.Token              // ring token at which the next partition starts or resumes
+	lastKey              []byte                  // key to resume after; nil to start at startToken
 	stream               grpc.ServerStream
 }
 
@@ -360,6 +363,7 @@ func (s *scan) sendPage(
 	return page, len(items), s.stream.SendMsg(call.WrapReply(reply, admission.SlowReaderTimeout))
 }
 
+// readPage reads one page of the scan from the replicas. Each page has its own timeout.
 func (s *scan) readPage(call *admission.Call, read coordinator.PageRequest) (coordinator.Page, error) {
 	ctx, cancel := context.WithTimeout(call, s.kv.cfg.RequestTimeout)
 	defer cancel()
@@ -389,6 +393,8 @@ func scanProgress(position []byte, page coordinator.Page) float64 {
 
 const fingerprintSize = 16
 
+// queryFingerprint hashes a query's bucket, key range and direction. The hash ties a page token to
+// the query that issued it.
 func queryFingerprint(bucket uint64, req *pb.QueryRequest) []byte {
 	h := sha256.New()
 	writeField := func(b []byte, set bool) {
@@ -408,16 +414,21 @@ func queryFingerprint(bucket uint64, req *pb.QueryRequest) []byte {
 	return h.Sum(nil)[:fingerprintSize]
 }
 
+// scanFingerprint returns the hash that ties a resume token to scans of one bucket.
 func scanFingerprint(bucket uint64) []byte {
 	sum := sha256.Sum256(binary.BigEndian.AppendUint64([]byte("scan"), bucket))
 	return sum[:fingerprintSize]
 }
 
+// encodePageToken returns a page token: a checksum followed by position, the key to resume after.
+// The checksum also covers fingerprint, the hash of the query's parameters.
 func encodePageToken(fingerprint, position []byte) []byte {
 	sum := sha256.Sum256(append(bytes.Clone(fingerprint), position...))
 	return append(sum[:fingerprintSize:fingerprintSize], position...)
 }
 
+// decodePageToken returns the key to resume after. It fails if the token is corrupt or was issued
+// for a query with a different fingerprint.
 func decodePageToken(fingerprint, token []byte) (position []byte, err error) {
 	if len(token) > fingerprintSize && len(token) <= maxPageTokenBytes &&
 		bytes.Equal(token, encodePageToken(fingerprint, token[fingerprintSize:])) {

@@ -37,6 +37,7 @@ func (r registers) bucket(ctx context.Context, id uint64) (*metadata.Bucket, err
 	return b, nil
 }
 
+// RecordBucket returns the ID of the bucket that stores transaction records.
 func (r registers) RecordBucket(ctx context.Context) (uint64, error) {
 	b, ok := r.s.clusterMetadata.Snapshot().TransactionRecords()
 	if !ok {
@@ -49,6 +50,7 @@ func (r registers) RecordBucket(ctx context.Context) (uint64, error) {
 	return b.ID, nil
 }
 
+// Read returns the item's committed state, including any transaction's lock.
 func (r registers) Read(ctx context.Context, item causal.ItemKey) (causal.State, error) {
 	b, err := r.bucket(ctx, item.Bucket)
 	if err != nil {
@@ -58,6 +60,7 @@ func (r registers) Read(ctx context.Context, item causal.ItemKey) (causal.State,
 	return result.State, err
 }
 
+// Change commits a transaction's lock, unlock or record update through an owner of the item.
 func (r registers) Change(
 	ctx context.Context, item causal.ItemKey, change coordinator.Change,
 ) (none transaction.ChangeResult, _ error) {
@@ -126,6 +129,7 @@ func (r registers) coordinateForwarded(
 	return &pb.ForwardReply{Response: &pb.ForwardReply_TransactionStep{TransactionStep: reply}}, err
 }
 
+// encodeTransactionStep encodes a transaction's lock, unlock or record update for forwarding.
 func encodeTransactionStep(r *coordinator.ChangeRequest) *pb.TransactionStep {
 	m := &pb.TransactionStep{
 		Item: replica.ItemAddress(r.Item), Again: r.IsRetry,
@@ -141,6 +145,7 @@ func encodeTransactionStep(r *coordinator.ChangeRequest) *pb.TransactionStep {
 	return m
 }
 
+// decodeTransactionStep validates and decodes a forwarded lock, unlock or record update.
 func decodeTransactionStep(b *metadata.Bucket, m *pb.TransactionStep) (r coordinator.ChangeRequest, err error) {
 	history, rest, err := causal.DecodePast(m.GetConditionHistory())
 	if err != nil || len(rest) > 0 || m.GetKind() > uint32(coordinator.ReleaseLock) ||

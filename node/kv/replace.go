@@ -52,10 +52,11 @@ func (s *Service) ReadState(
 	return got.State, got.AsOf, err
 }
 
-// Replace writes w over the versions in read, a state that ReadState returned. It ignores
-// w.Context. A TTL of 0 means that the value never expires. In a linearizable bucket, the write is
-// a compare-and-set with the fencing token fence. Replace returns the causal context of the new
-// version, or an empty context if the item has siblings.
+// Replace overwrites the versions that an earlier ReadState call returned, which the caller passes
+// as the read argument. w holds the new value or tombstone. w.Context is ignored, and a w.TTL of 0
+// means that the value never expires. In a linearizable bucket, the write is a compare-and-set, and
+// fence is its fencing token. Replace returns the causal context of the new version, or an empty
+// context if the item has siblings.
 func (s *Service) Replace(
 	ctx context.Context, b *metadata.Bucket, key causal.ItemKey, read causal.State, w causal.Write, fence causal.HLC,
 ) (causal.Past, error) {

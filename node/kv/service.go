@@ -34,20 +34,20 @@ type Service struct {
 	cfg             config.Config
 	memory          config.MemoryBudget
 	self            ring.NodeID
-	rand            io.Reader
+	rand            io.Reader // randomness for generated request IDs
 	clock           *causal.Clock
 	clusterMetadata *metadata.Manager
 	cluster         Cluster
 	buckets         Buckets
-	sealerProvider  SealerProvider
+	sealerProvider  SealerProvider  // signs and verifies causal context tokens
 	gate            *admission.Gate // admission control
 	coordinator     *coordinator.Coordinator
-	replicas        *replica.Replicas
+	replicas        *replica.Replicas // access to this node's replicas
 	peers           Peers
 	explainer       explainer
 	changeFeed      *backup.Feed
 	workers         *workers.Pool
-	changeWaiters   *WaitRegistry
+	changeWaiters   *WaitRegistry   // pending WaitChange calls
 	ready           <-chan struct{} // closed when the node first accepts requests
 	stopping        context.Context // canceled when shutdown begins
 
@@ -60,7 +60,7 @@ type Service struct {
 // Options holds the dependencies of a Service.
 type Options struct {
 	Config        config.Config
-	Rand          io.Reader
+	Rand          io.Reader // randomness for generated request IDs
 	Clock         *causal.Clock
 	Metadata      *metadata.Manager
 	Cluster       Cluster

@@ -30,7 +30,7 @@ const (
 	maxFieldsPerCall     = 8                           // maximum protobuf fields per call
 	maxSessionItemBytes  = admission.LargeMessageBytes // maximum size of the reply to one read
 	maxSessionReplyBytes = 32 << 20                    // maximum total size of a stream's unsent replies
-	maxSessionTimeout    = time.Hour
+	maxSessionTimeout    = time.Hour                   // longer timeouts of calls are reduced to this
 )
 
 // session serves one Session stream, which multiplexes many calls.
@@ -78,7 +78,7 @@ func (s *Service) SessionStats() telemetry.Sessions {
 // it entered inFlight.
 type queuedReply struct {
 	reply    *pb.SessionReply
-	size     int
+	size     int // encoded size of reply in bytes; 0 unless admitted
 	admitted bool
 }
 
@@ -177,9 +177,10 @@ func (s *session) readLoop() error {
 	return status.FromContextError(s.ctx.Err()).Err()
 }
 
-// receiveFrame returns the calls in the next stream message (frame). If reader is not nil,
-// receiveFrame waits for a memory quota before it reads a large frame. Such a frame has at most one
-// call, and reserved holds the quota for that call.
+// receiveFrame returns the calls in the next stream message (frame). reader is non-nil only under a
+// memory limit, and makes a large frame wait for a memory quota before it is read. A large frame
+// has at most one call. The result named reserved holds that call's quota, and is nil if no quota
+// was needed.
 func (s *session) receiveFrame(
 	reader *frames.MessageReader,
 ) (requests []*pb.SessionRequest, reserved *admission.Call, err error) {
@@ -288,6 +289,7 @@ func (s *session) checkCallLocked(m *pb.SessionRequest) error {
 	return nil
 }
 
+// newCall returns the context and admission state for one call on the stream.
 func (s *session) newCall() *admission.Call { return &admission.Call{Context: s.ctx} }
 
 // startCall executes an admitted call with the same semantics as the corresponding unary RPC.

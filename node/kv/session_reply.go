@@ -39,9 +39,9 @@ func (s *session) enqueueReply(m *pb.SessionRequest, reply *pb.SessionReply) {
 	}
 	nodeBytes := &s.kv.queuedReplyBytes
 	sessionFull := out.size > smallReplyBytes && s.queuedBytes > 0 && s.queuedBytes+out.size > maxSessionReplyBytes
-	// All streams share the node's limit on unsent replies. A stream that already uses more than
-	// 1/8 of it may queue more only while the node's total stays within 3/4 of it. One stream can
-	// thus queue a burst of replies, but a stalled stream leaves memory for the others.
+	// All streams share the node's limit on unsent replies. A stream that uses more than 1/8 of
+	// that limit may not take the node's last quarter. One stream can thus queue a burst of
+	// replies, but a stalled stream leaves memory for the others.
 	nodeLimit := int64(s.kv.memory.SessionReplies)
 	if s.queuedBytes+out.size > int(nodeLimit/8) && out.size > smallReplyBytes {
 		nodeLimit -= nodeLimit / 4
@@ -106,7 +106,8 @@ func (s *session) nextFrame() (frame *pb.SessionReplies, size int, drained bool)
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if len(s.replyQueue) == 0 {
-		// Once closed is set, no new call is admitted. Its reply would never be sent.
+		// A draining session closes after its last reply. writeLoop then exits, so closed must keep
+		// out new calls, whose replies would never be sent.
 		s.closed = s.closed || s.draining && len(s.inFlight) == 0
 		return nil, 0, s.closed
 	}

@@ -43,11 +43,14 @@ func (s *Service) Touch(ctx context.Context, req *pb.TouchRequest) (resp *pb.Put
 		})
 	}
 	if err == nil && (len(req.GetVersions()) == 0 || resp.GetDot() == nil) {
-		resp.Context = nil // the context could cover a value that the caller has not read
+		// Withhold the causal context. It could cover a value that the caller has not read, and a
+		// later write with that context would overwrite the value.
+		resp.Context = nil
 	}
 	return resp, err
 }
 
+// parseTouch validates a request to change an item's TTL and converts it to a write.
 func (s *Service) parseTouch(ctx context.Context, req *pb.TouchRequest) (*write, error) {
 	w, err := s.parseWrite(ctx, req.GetBucket(), req.GetKey(), nil, req.GetRequestId(), req.GetOptions())
 	if err != nil {

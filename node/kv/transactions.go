@@ -223,8 +223,8 @@ type itemSet struct {
 
 // itemID is an item key in a form that can be used as a map key.
 type itemID struct {
-	bucket          uint64
-	partition, sort string
+	bucket          uint64 // bucket ID
+	partition, sort string // partition key and sort key
 }
 
 // add adds an item to the set and returns a request for reading it. It fails if the bucket is not
@@ -248,7 +248,8 @@ func (set *itemSet) add(ctx context.Context, bucket string, key *pb.ItemKey) (co
 	return get, nil
 }
 
-// reserveMemory is like Service.reserveForStoredItem, but covers all items in the set.
+// reserveMemory blocks until the request has a memory quota for the stored states of all items in
+// the set. It returns immediately if their total size is small.
 func (set *itemSet) reserveMemory(ctx context.Context) error {
 	if set.storedBytes <= admission.LargeMessageBytes {
 		return nil

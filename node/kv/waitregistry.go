@@ -14,16 +14,16 @@ import (
 // WaitRegistry tracks the items that WaitChange calls are waiting on. One goroutine polls each item
 // on behalf of all its waiters. The zero value is ready to use.
 type WaitRegistry struct {
-	numItems atomic.Int64 // len(items); lets OnAccepted skip the lock when there are no waiters
-	pollers  sync.WaitGroup
+	numItems atomic.Int64   // len(items); lets OnAccepted skip the lock when there are no waiters
+	pollers  sync.WaitGroup // tracks the pollLoop goroutines, one per item
 	mu       sync.Mutex
 	items    map[itemMapKey]*polledItem
 }
 
 // itemMapKey is a causal.ItemKey with strings instead of byte slices, so that it can be a map key.
 type itemMapKey struct {
-	bucket          uint64
-	partition, sort string
+	bucket          uint64 // bucket ID
+	partition, sort string // partition key and sort key
 }
 
 // polledItem is an item with waiters. WaitRegistry.mu protects numWaiters and nextPoll.
@@ -54,8 +54,9 @@ func (s *pollResult) dot() causal.Dot {
 	return causal.Dot{Actor: causal.Actor(s.current.GetDot().GetActor()), HLC: causal.HLC(s.current.GetDot().GetHlc())}
 }
 
-// await blocks until read returns a version other than known, and returns that result. It returns
-// nil if ctx ends first. It ignores any read that was already in flight when await was called.
+// await polls item with the read callback until the item's version differs from known, the version
+// that the caller already has. It returns that poll's result, or nil if ctx ends first. It ignores
+// a poll that was already in flight, because that result could be older than the caller's version.
 func (w *WaitRegistry) await(
 	ctx context.Context, item causal.ItemKey, known causal.Dot, read func() (pollResult, error),
 ) (*pollResult, error) {
@@ -77,6 +78,8 @@ func (w *WaitRegistry) await(
 	}
 }
 
+// register adds a waiter for item, starts the item's polling goroutine if there is none, and
+// requests a poll. It returns the item's entry and the first poll to wait for.
 func (w *WaitRegistry) register(item causal.ItemKey, read func() (pollResult, error)) (*polledItem, *poll) {
 	key := itemMapKey{item.Bucket, string(item.Partition), string(item.Sort)}
 	w.mu.Lock()
@@ -96,6 +99,7 @@ func (w *WaitRegistry) register(item causal.ItemKey, read func() (pollResult, er
 	return it, it.nextPoll
 }
 
+// unregister removes a waiter. After the last one, it wakes the polling goroutine so that it exits.
 func (w *WaitRegistry) unregister(it *polledItem) {
 	w.mu.Lock()
 	defer w.mu.Unlock()

@@ -119,9 +119,9 @@ func (w *watcher) startTimestamp(req *pb.WatchRequest) (causal.HLC, error) {
 	if restored := b.RestoreStartedAt(); err == nil && since < restored {
 		if from.IsZero() {
 			since = causal.NewHLC(restored.Millis()+1000, 0).Boundary()
-			// since was rounded up to a whole second and may be in the future. Wait until it has
-			// passed. Otherwise a client that resumes from it would be ahead of the cluster's
-			// clock.
+			// The start time was rounded up to a whole second and may be in the future. Wait until
+			// it has passed. Otherwise a client could resume the feed from a time that is ahead of
+			// the cluster's clock.
 			if !workers.Sleep(ctx, since.Next().Time().Sub(s.clock.WallTime())) {
 				return 0, ctx.Err()
 			}
@@ -136,10 +136,11 @@ func (w *watcher) startTimestamp(req *pb.WatchRequest) (causal.HLC, error) {
 // recreated under the same name. It rejects a start time before the bucket's creation: dropping a
 // bucket emits no events, so the client would keep the dropped items.
 //
-// Clients resume a feed from checkpoints, which are whole seconds. The result first is the first
-// checkpoint to send. For a recreated bucket, that is the first whole second after the creation,
-// and the method waits until then. The result start is the timestamp after which the feed reads
-// changes. It may precede first, to include writes made in the second of the creation.
+// Clients resume a feed from checkpoints, which are whole seconds. For a recreated bucket, the
+// initial checkpoint is the whole second after the creation, and the method waits until then. It
+// returns the timestamp after which the feed reads changes (start) and the initial checkpoint
+// (first). The feed may start before that checkpoint, to include writes made in the second of the
+// creation.
 func (w *watcher) adjustStartForRecreatedBucket(
 	req *pb.WatchRequest, since causal.HLC,
 ) (start, first causal.HLC, err error) {

@@ -86,13 +86,15 @@ func isRejectedCreation(proposal, current causal.State) bool {
 		slices.Contains(current.Versions[0].Paxos.RejectedIDs, proposal.Versions[0].RequestID)
 }
 
-// isCommitRecordFor reports whether the log entry record confirms that Paxos chose proposal.
+// isCommitRecordFor compares two entries of the backup log. It reports whether the first is a
+// commit record that confirms that Paxos chose the second.
 func isCommitRecordFor(record, proposal archivedItem) bool {
 	return storage.IsCommitRecord(record.state, proposal.state) &&
 		bytes.Equal(record.key.Partition, proposal.key.Partition) && bytes.Equal(record.key.Sort, proposal.key.Sort)
 }
 
-// readChosenState returns the current state of the item that a proposal was made for.
+// readChosenState reads the committed state of an item from a quorum. It is used when the backup
+// log holds a Paxos proposal for the item but does not show whether that proposal was chosen.
 func (w *watcher) readChosenState(ctx context.Context, proposal archivedItem) (causal.State, error) {
 	for deadline := time.Now().Add(quorumReadRetryTimeout); ; {
 		b, err := w.refreshBucket(ctx) // the replication group can change during a watch
@@ -117,7 +119,7 @@ func (w *watcher) readChosenState(ctx context.Context, proposal archivedItem) (c
 	}
 }
 
-// decodeItems decodes the entries of a bucket.
+// decodeItems decodes a bucket's backup log entries into item keys and states.
 func decodeItems(bucket uint64, entries []*pb.RangeItem) (items []archivedItem, err error) {
 	items = make([]archivedItem, len(entries))
 	for i, entry := range entries {

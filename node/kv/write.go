@@ -21,12 +21,12 @@ import (
 type write struct {
 	bucket       *metadata.Bucket
 	key          causal.ItemKey
-	writeLevel   int // write consistency level: a replica count, or a named level such as ring.Majority
-	strictQuorum bool
+	writeLevel   int  // write consistency level: a replica count, or a named level such as ring.Majority
+	strictQuorum bool // only owners count toward the quorum, not fallbacks
 	sync         bool // replicas must fsync before they acknowledge
 	explain      bool // the client requested the coordinator's trace
-	// idRetriesLeft is the number of remaining retries with a new request id. It is zero if the
-	// client supplied the id.
+	// idRetriesLeft is how many more times the write may be retried with a new request ID if its ID
+	// is rejected as too old (see withNewIDRetry). It is zero if the client supplied the ID.
 	idRetriesLeft int
 	// ttlUpdate is set for a touch and for a put that keeps the TTL. The coordinating node first
 	// reads the item, with the consistency settings in options, and stores the result in
@@ -66,6 +66,8 @@ func (s *Service) startPut(ctx context.Context, req *pb.PutRequest, done func(*p
 	s.dispatchWrite(ctx, w, &pb.Forward{Request: &pb.Forward_Put{Put: req}}, done)
 }
 
+// preparePut validates a client's put and completes req, so that req can be forwarded. It generates
+// a missing request ID, and resolves the wildcard causal context by reading the item.
 func (s *Service) preparePut(ctx context.Context, req *pb.PutRequest) (w *write, err error) {
 	generatedID := len(req.GetRequestId()) == 0
 	if req.RequestId, err = s.ensureRequestID(req.GetRequestId()); err != nil {
@@ -84,18 +86,17 @@ func (s *Service) preparePut(ctx context.Context, req *pb.PutRequest) (w *write,
 	return w, err
 }
 
-// wildcardContext is the causal context of a write that replaces all existing versions. It is not a
-// valid token, so older releases reject it.
+// wildcardContext is the causal context that a client sends to replace all existing versions. It is
+// not a valid encoded context, so releases without this feature reject the write.
 var wildcardContext = []byte("*")
 
 // resolveWildcardContext prepares a write that replaces all existing versions. It reads the item,
 // sets w.Context to cover the versions found, and returns that causal context as a token. The read
 // happens once, on the receiving node, so that every forwarding attempt carries the same context.
 //
-// If the read shows that an earlier attempt of this request was applied, the context covers only
-// the versions that the earlier attempt covered. This attempt's coordinator may have missed the
-// earlier attempt and create the version a second time. That duplicate must not overwrite the
-// writes that were made in between.
+// Retries need care. A retry's coordinator may have missed the first attempt and create the version
+// again. That duplicate must not overwrite writes made since the first attempt. So if the read
+// finds this request's ID, the context covers only the versions that the first attempt covered.
 func (s *Service) resolveWildcardContext(ctx context.Context, w *write, o *pb.WriteOptions) (token []byte, err error) {
 	if w.Counter != nil {
 		return nil, nil // a counter reset needs no context; its coordinator reads the item (see preReader)
@@ -108,7 +109,8 @@ func (s *Service) resolveWildcardContext(ctx context.Context, w *write, o *pb.Wr
 	return s.sealerProvider.Sealer().Seal(w.key, w.Context), nil
 }
 
-// setOverwriteContext makes w replace the versions of state, the result of a read.
+// setOverwriteContext sets w's causal context so that w replaces the versions that a read found.
+// state is the result of that read.
 func (w *write) setOverwriteContext(state causal.State) {
 	if _, retry := state.FindRequest(w.RequestID); retry || w.KeepFullHistory {
 		w.Context = state.OverwriteContext(w.RequestID)
@@ -122,6 +124,7 @@ func (s *Service) Delete(ctx context.Context, req *pb.DeleteRequest) (*pb.Delete
 	return workers.Await(func(done func(*pb.DeleteResponse, error)) { s.startDelete(ctx, req, done) })
 }
 
+// startDelete is the asynchronous form of Delete.
 func (s *Service) startDelete(ctx context.Context, req *pb.DeleteRequest, done func(*pb.DeleteResponse, error)) {
 	if s.isLinearizable(ctx, req.GetBucket()) {
 		s.startLinearizableWrite(ctx, &pb.ChangeRequest{
@@ -142,6 +145,9 @@ func (s *Service) startDelete(ctx context.Context, req *pb.DeleteRequest, done f
 	})
 }
 
+// prepareDelete validates a client's delete and completes req, so that req can be forwarded. It
+// generates a missing request ID, and resolves a missing or wildcard causal context by reading the
+// item.
 func (s *Service) prepareDelete(ctx context.Context, req *pb.DeleteRequest) (w *write, err error) {
 	generatedID := len(req.GetRequestId()) == 0
 	if req.RequestId, err = s.ensureRequestID(req.GetRequestId()); err != nil {
@@ -252,6 +258,8 @@ func (s *Service) parseDelete(ctx context.Context, req *pb.DeleteRequest) (*writ
 	return w, w.prepareCounterReset(req.GetContext())
 }
 
+// parseWrite validates the fields that all kinds of writes share. token is the encoded causal
+// context, and may be empty.
 func (s *Service) parseWrite(
 	ctx context.Context, bucket string, key *pb.ItemKey, token, requestID []byte, o *pb.WriteOptions,
 ) (*write, error) {
@@ -382,10 +390,10 @@ func (s *Service) writeResponse(w *write, res *coordinator.PutResult, explain *p
 	if w.bucket.Policy.HidesSiblings() {
 		resp.Versions = 1
 	}
-	// Return a causal context only if this write is the item's sole version. With siblings, the
-	// context would cover values that the client has not read, because a version vector that covers
-	// this write also covers earlier siblings created on this node. The dot is compared because, on
-	// a retry, the sole version may be a later write that replaced this one.
+	// Return a causal context only if this write is the item's sole version. A context that covers
+	// this write also covers earlier siblings created on this node, so the client could overwrite
+	// values that it has not read. Check the dot too: on a retry, the sole version may be a later
+	// write that replaced this one.
 	if len(res.State.Versions) == 1 && res.State.Versions[0].Dot == res.Version.Dot {
 		resp.Context = s.encodeContextToken(w.bucket.Policy, w.key, res.State)
 	}
