@@ -14,7 +14,7 @@ import (
 // Limits of the audit log files.
 const (
 	maxAuditFileBytes = 100 << 20
-	maxAuditBackups   = 5 // in addition to the current file
+	maxAuditBackups   = 5 // rotated files to keep, in addition to the current file
 	// auditErrorInterval is the minimum interval between log messages about lost audit events.
 	auditErrorInterval = time.Minute
 )

@@ -21,13 +21,13 @@ type LineWriter struct {
 	w           io.Writer
 	dropLogger  *slog.Logger // formats the warning about dropped lines into dropMessage
 	dropMessage *bytes.Buffer
-	lines       chan []byte
+	lines       chan []byte   // lines waiting to be written to w
 	done        chan struct{} // closed when the goroutine that writes to w exits
 	numLost     atomic.Uint64 // total lines that did not reach w
 
 	mu                 sync.Mutex
 	closed             bool
-	numUnreportedDrops int
+	numUnreportedDrops int // lines dropped since the last warning about drops
 }
 
 // NewLineWriter forwards lines to w until Close is called. logger creates the logger that reports

@@ -16,12 +16,12 @@ import (
 type rotatingFile struct {
 	path       string
 	maxBytes   int64
-	maxBackups int
+	maxBackups int // number of rotated files (FILE.1, FILE.2, ...) to keep
 
 	file            *os.File // nil until the next write opens it
-	size            int64
-	isRegular       bool // false for pipes and devices, which must not be rotated
-	partialLine     bool // the last write was cut short, so the file lacks a final newline
+	size            int64    // size of the current file in bytes
+	isRegular       bool     // false for pipes and devices, which must not be rotated
+	partialLine     bool     // the last write was cut short, so the file lacks a final newline
 	reopenRequested atomic.Bool
 }
 
@@ -93,6 +93,7 @@ func (r *rotatingFile) rotate() {
 	}
 }
 
+// backupPath returns the path of the i-th most recent rotated file.
 func (r *rotatingFile) backupPath(i int) string { return fmt.Sprintf("%s.%d", r.path, i) }
 
 // Reopen reopens the file before the next write. It is safe for concurrent use.

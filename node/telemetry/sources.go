@@ -15,24 +15,24 @@ type Source interface {
 // metrics of the same struct. A metric whose name ends in _total is a counter. Durations are
 // exported in seconds.
 type Sample struct {
-	Info                []Info
+	Info                []Info // the node's identity, as labels
 	Node                Node
-	Peers               []Peers
-	Hints               []Hints
+	Peers               []Peers // one entry per liveness state
+	Hints               []Hints // one entry per target node
 	HintedHandoff       HintedHandoff
-	Conflicts           []Conflicts
-	Repairs             Repairs
+	Conflicts           []Conflicts // one entry per last-write-wins bucket
+	Repairs             Repairs     // anti-entropy
 	Watermarks          []Watermark
-	Lag                 Lag
-	Archive             Archive
+	Lag                 Lag     // repair lag and tombstone garbage collection
+	Archive             Archive // backups
 	Rebalance           Rebalance
 	Scrubs              Scrubs
 	Gossip              Gossip
 	Storage             Storage
 	StorageFailures     []StorageFailure
 	Transport           Transport
-	Streams             []Stream
-	Sessions            Sessions
+	Streams             []Stream // one entry per kind of node-to-node stream
+	Sessions            Sessions // clients' KV.Session streams
 	Transactions        Transactions
 	Indexes             Indexes
 	RejectedConnections []RejectedConnections

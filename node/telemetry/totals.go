@@ -53,8 +53,9 @@ type RequestTotals struct {
 	// Failures counts the requests in Latency that were rejected or failed. An unmet write condition
 	// is not a failure.
 	Failures uint64
-	// shed counts the requests that load shedding rejected. overloaded counts the requests of any
-	// operation whose recorded result is OVERLOADED.
+	// shed counts all requests rejected because of overload. overloaded counts the requests that
+	// the per-request metrics recorded with the result OVERLOADED. The difference estimates how
+	// many were rejected before they reached those metrics (see EarlyRejections).
 	shed, overloaded uint64
 }
 
@@ -103,6 +104,7 @@ func (m *Metrics) RequestTotals() (t RequestTotals) {
 	return t
 }
 
+// hasLabel reports whether d has the named label with one of the given values.
 func hasLabel(d *dto.Metric, name string, values ...string) bool {
 	return slices.ContainsFunc(d.GetLabel(), func(l *dto.LabelPair) bool {
 		return l.GetName() == name && slices.Contains(values, l.GetValue())

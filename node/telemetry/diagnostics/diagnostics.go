@@ -12,7 +12,7 @@ import (
 type Report struct {
 	Name       string            `json:"name"`
 	Version    string            `json:"version"`
-	Go         string            `json:"go"`
+	Go         string            `json:"go"` // Go runtime version
 	Settings   map[string]string `json:"settings"`
 	Goroutines int               `json:"goroutines"`
 	HeapBytes  uint64            `json:"heap_bytes"`
@@ -21,7 +21,7 @@ type Report struct {
 
 // Machine describes the resources of the process. Unknown memory sizes are omitted.
 type Machine struct {
-	System     string `json:"system"`
+	System     string `json:"system"` // GOOS/GOARCH
 	Processors int    `json:"processors"`
 	// Threads is GOMAXPROCS.
 	Threads   int `json:"threads"`

@@ -47,7 +47,7 @@ type Options struct {
 	// SampleRatio is the fraction, from 0 to 1, of requests without a trace context that are
 	// traced.
 	SampleRatio            float64
-	Cluster, Node, Version string
+	Cluster, Node, Version string // cluster name, node name and Starling release, attached to all traces
 	Log                    *slog.Logger
 }
 
@@ -64,8 +64,8 @@ type Exporter struct {
 
 // request is a completed request that awaits export.
 type request struct {
-	*pb.SlowRequest // the request's timings; also used for requests that were not slow
-	parent          parentSpan
+	*pb.SlowRequest            // the request's timings; also used for requests that were not slow
+	parent          parentSpan // the caller's span; zero without a valid traceparent header
 	endTime         time.Time
 }
 
@@ -124,7 +124,7 @@ func (e *Exporter) Run(ctx context.Context) {
 	}
 }
 
-// collectBatch returns a batch that starts with the request first. It adds queued requests until
+// collectBatch returns a batch that starts with the given request. It adds queued requests until
 // the batch is full, batchDelay passes or ctx is done.
 func (e *Exporter) collectBatch(ctx context.Context, first request) (batch []request) {
 	batch = append(batch, first)

@@ -9,7 +9,7 @@ import (
 type parentSpan struct {
 	traceID [16]byte
 	spanID  [8]byte
-	sampled bool
+	sampled bool // the caller is recording this trace
 }
 
 // parseTraceparent parses a traceparent header. Versions after 00 may append fields.
@@ -28,8 +28,8 @@ func parseTraceparent(header string) (p parentSpan, valid bool) {
 	return p, true
 }
 
-// decodeLowerHex decodes text into dst, and reports whether it is lowercase hex of exactly that
-// size.
+// decodeLowerHex decodes text into dst. It reports whether text is lowercase hex for exactly
+// len(dst) bytes.
 func decodeLowerHex(dst []byte, text string) bool {
 	if len(text) != 2*len(dst) || strings.ToLower(text) != text {
 		return false
