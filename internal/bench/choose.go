@@ -40,8 +40,8 @@ var zipfRanksZeta = sync.OnceValue(func() float64 { return zeta(numZipfRanks, zi
 // itemChooser picks an item number. It is not safe for concurrent use.
 type itemChooser func(rng *rand.Rand) uint64
 
-// newChooser returns a chooser over the preloaded items. Latest also covers items inserted during
-// the run.
+// newChooser returns a function that picks among the preloaded items according to d. The Latest
+// distribution also picks items inserted during the run.
 func (d Distribution) newChooser(items *KeySpace) itemChooser {
 	n := items.numPreloaded
 	switch d {

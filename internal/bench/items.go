@@ -12,17 +12,17 @@ const itemsPerPartitionKey = 1000
 // KeySpace is the key space of a benchmark run. It identifies items by numbers, starting at 0, and
 // maps those numbers to keys. It is safe for concurrent use.
 type KeySpace struct {
-	numPreloaded uint64
+	numPreloaded uint64 // number of items written before the run starts
 	useSortKeys  bool
 	// runSuffix is appended to the keys of inserted items, to make them unique to this run.
 	runSuffix []byte
 
 	mu sync.Mutex
-	// nextItem is the number of the next item to insert. Every item below numStored was preloaded
-	// or has an insert that has ended. Inserts can end out of order, so ackedOutOfOrder holds the
-	// items above numStored whose inserts have ended.
+	// nextItem is the item number that the next insert gets. numStored is the lowest item number
+	// whose insert has not ended, so the workload may read all items below it.
 	nextItem, numStored uint64
-	ackedOutOfOrder     map[uint64]bool
+	// ackedOutOfOrder holds the item numbers above numStored whose inserts have already ended.
+	ackedOutOfOrder map[uint64]bool
 }
 
 // NewKeySpace returns a key space with the given number of preloaded items, at least 1. If grouped

@@ -46,6 +46,7 @@ func ParseMetrics(page io.Reader) (Metrics, error) {
 	return m, nil
 }
 
+// add adds the values of all of f's label combinations to the entry for f's name.
 func (m Metrics) add(f *dto.MetricFamily) {
 	for _, sample := range f.GetMetric() {
 		switch f.GetType() {
@@ -80,8 +81,8 @@ func ProcessMetrics(pid int) Metrics {
 	return m
 }
 
-// CPUSince returns the CPU time used between the earlier sample, before, and m. ok is false if
-// either sample lacks the metric or the counter decreased.
+// CPUSince returns the CPU time used between an earlier sample and m. ok is false if either sample
+// lacks the metric or the counter decreased.
 func (m Metrics) CPUSince(before Metrics) (seconds float64, ok bool) {
 	now, known := m[metricCPU]
 	prev, hasPrev := before[metricCPU]

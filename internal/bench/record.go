@@ -37,7 +37,7 @@ type opCounters struct {
 	latency *hdrhistogram.Histogram
 	// succeededBeforeEnd counts the operations that succeeded before the end of the run.
 	succeededBeforeEnd uint64
-	errorCountsByKind  map[string]uint64
+	errorCountsByKind  map[string]uint64 // failures, keyed by the label from Options.ErrorKind
 }
 
 // newRecorder returns a recorder for a run that ends at end.
@@ -49,6 +49,8 @@ func newRecorder(end time.Time) *recorder {
 	return r
 }
 
+// recordSuccess records a successful operation. intended is its scheduled start, and began is its
+// actual start. Latency is measured from the scheduled start.
 func (r *recorder) recordSuccess(k Kind, intended, began, ended time.Time) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -60,6 +62,7 @@ func (r *recorder) recordSuccess(k Kind, intended, began, ended time.Time) {
 	}
 }
 
+// recordFailure records a failed operation. kind is the error's label from Options.ErrorKind.
 func (r *recorder) recordFailure(k Kind, intended, began time.Time, kind string) {
 	r.mu.Lock()
 	defer r.mu.Unlock()

@@ -26,7 +26,7 @@ type Result struct {
 
 // OpStats holds the statistics of one kind of operation.
 type OpStats struct {
-	Kind string `json:"kind"`
+	Kind string `json:"kind"` // operation name, such as "read", or "all" for the total
 	// Done counts successes and Failed counts failures. Errors breaks Failed down by error kind.
 	Done   uint64            `json:"done"`
 	Failed uint64            `json:"failed"`

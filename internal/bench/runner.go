@@ -59,8 +59,8 @@ func (o *Options) EnsureDefaults() {
 // Runner generates load. It is not safe for concurrent use.
 type Runner struct {
 	opts       Options
-	generators []*opGenerator
-	arrivalRNG *rand.Rand // nil if arrivals are evenly spaced
+	generators []*opGenerator // one generator per worker
+	arrivalRNG *rand.Rand     // nil if arrivals are evenly spaced
 }
 
 // NewRunner validates the options and returns a Runner.

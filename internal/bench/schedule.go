@@ -10,13 +10,13 @@ import (
 // worker is free. In an open loop, start times do not depend on completions. It is safe for
 // concurrent use.
 type schedule struct {
-	end time.Time
+	end time.Time // no operation is scheduled at or after this time
 	// meanInterval is the mean time between operations, or 0 in a closed loop.
 	meanInterval time.Duration
 	rng          *rand.Rand // nil if intervals are constant
 
 	mu      sync.Mutex
-	nextDue time.Time
+	nextDue time.Time // scheduled start of the next open-loop operation
 }
 
 // newSchedule returns a schedule with rate operations per second, or a closed loop if rate is 0.
@@ -58,7 +58,7 @@ func (s *schedule) nextStart(now time.Time) (intended time.Time, ok bool) {
 // extrapolates.
 const maxMissedSamples = 1_000_000
 
-// countMissed counts the operations that were due before until but never started. Beyond
+// countMissed counts the operations that were due before the given time but never started. Beyond
 // maxMissedSamples, it extrapolates from the rate.
 func (s *schedule) countMissed(until time.Time) (n uint64) {
 	if s.meanInterval == 0 {

@@ -13,8 +13,8 @@ const numValueOffsets = 1 << 20
 // block of random bytes, so generating it adds no cost to the operation. It is safe for concurrent
 // use.
 type ValueGenerator struct {
-	block []byte
-	size  int
+	block []byte // random bytes from which all values are sliced
+	size  int    // size of each value in bytes
 }
 
 // NewValueGenerator returns a generator of values of size bytes. size must not be negative.

@@ -103,7 +103,8 @@ type Op struct {
 	// Limit is the maximum number of items that a scan reads, starting at Key.
 	Limit int
 
-	// item is the item number of an Insert.
+	// item is set only for an Insert. It is the number that identifies the new item in the
+	// KeySpace.
 	item uint64
 }
 
