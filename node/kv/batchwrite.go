@@ -283,7 +283,7 @@ func (b *writeBatch) retry(
 		req.GetDelete().RequestId, req.GetDelete().Context = id, token
 	}
 	b.s.dispatchWrite(ctx, &w, req, func(resp *pb.PutResponse, err error) {
-		// The Repeated flag tells the client that it has sent this request before. Here this node
+		// The Repeated flag means that the client has sent this request before. Here this node
 		// made the earlier attempt (PutBatch skips client retries), so clear the flag. The
 		// exception is a write with a TTL that has since been overwritten. Its expiration time is
 		// unknown and reported as 0, which without the flag would mean "never expires".

@@ -100,7 +100,7 @@ func (w *write) prepareCounterReset(token []byte) (err error) {
 }
 
 // invalidForCounters returns the error for a write that uses a feature that counter buckets lack.
-// what names the feature, such as "a TTL".
+// The argument names the feature, such as "a TTL".
 func (w *write) invalidForCounters(what string) error {
 	return rpcerr.Invalid(pb.Reason_REASON_INVALID_ARGUMENT,
 		"bucket %s holds counters, which cannot be written with %s", rpcerr.QuoteTruncated(w.bucket.Name), what)

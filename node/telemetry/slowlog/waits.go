@@ -15,7 +15,7 @@ const minWaitDivisor = 10
 
 // wait is the time that a request spent waiting for one thing, such as a replica.
 type wait struct {
-	label  string // what the request waited for, such as "memory quota"
+	label  string // cause of the wait, such as "memory quota"
 	micros uint64
 }
 
