@@ -36,7 +36,7 @@ type ActorAllocator struct {
 	// rollbackCount counts the disk rollbacks that were detected. It is an input to
 	// durableProcessID, so incrementing it retires all existing durable actors.
 	rollbackCount        monotonicValue
-	durableActorsAllowed atomic.Bool
+	durableActorsAllowed atomic.Bool // set by AllowDurableActors
 }
 
 // AllowDurableActors allows this process to use durable actors, which are writer IDs that are
@@ -52,9 +52,9 @@ func (a *ActorAllocator) RetireDurableActors() error {
 }
 
 // durableProcessID returns the value of record.actorProcessID that marks a record's actor (writer
-// ID) as reusable across restarts. That field normally holds the ID of the process that generated
-// the actor, which differs after every restart. This value changes only when a disk rollback is
-// detected.
+// ID) as reusable across restarts. record.actorProcessID normally holds the ID of the process that
+// generated the actor, and no later process has that ID. In contrast, durableProcessID stays the
+// same across restarts. It changes only when a disk rollback is detected.
 func (a *ActorAllocator) durableProcessID() uint64 {
 	id := a.engine.dir.identity.Load().NodeID
 	return max(binary.BigEndian.Uint64(id[8:])+a.rollbackCount.durable.Load(), 1)

@@ -36,7 +36,7 @@ func (sl *SegmentLog) archiveCutoff(process uint64) causal.HLC {
 
 // ForEachItemInLeaves reads the items in the Merkle leaves r from a snapshot, in key order. It
 // calls visit with each item's key (see AppendRangeKey) and encoded state. It returns once all
-// visited versions are durable, and until is an upper bound on their timestamps.
+// visited versions are durable. The returned timestamp is an upper bound on their timestamps.
 //
 // An unreadable item ends the scan with *CorruptRecordError, because a backup without it would be
 // incomplete. The scan periodically passes the number of bytes read to throttle, which may block.

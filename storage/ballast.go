@@ -21,7 +21,7 @@ type ballast struct {
 	size                 uint64 // in bytes; 0 disables the ballast
 	createdByThisProcess bool   // this process created the file
 
-	exists atomic.Bool
+	exists atomic.Bool // whether the ballast file is on disk
 }
 
 func newBallast(fs vfs.FS, dir string) *ballast { return &ballast{fs: fs, dir: dir} }

@@ -30,7 +30,7 @@ type Conflict struct {
 	Truncated bool
 	Detected  time.Time
 
-	Discarded, Winner causal.Dot
+	Discarded, Winner causal.Dot // IDs of the lost version and of the version that replaced it
 }
 
 // ConflictLog counts and samples the conflicts since the store was opened. It is safe for concurrent
@@ -41,7 +41,7 @@ type ConflictLog struct {
 }
 
 type bucketConflicts struct {
-	count   uint64
+	count   uint64     // all conflicts since Open, including those no longer in samples
 	samples []Conflict // oldest first, at most one per item
 }
 
@@ -91,8 +91,8 @@ func (l *ConflictLog) dropBucket(bucket uint64) {
 	delete(l.byBucket, bucket)
 }
 
-// recordConflict is called after m was merged into the record old. If last-write-wins resolved a
-// conflict in that merge, it adds the conflict to the ConflictLog.
+// recordConflict adds an entry to the ConflictLog if last-write-wins discarded a concurrent write
+// while merging m. The argument old is the item's record before the merge.
 //
 // Only the replica that created the stored version checks for a conflict. The count therefore does
 // not grow with the replication factor, and ordinary replication returns after a few comparisons.

@@ -11,18 +11,18 @@ import (
 // and a new version would resurrect them.
 var ErrCounterRebuilding = errors.New("storage: cannot write to a counter while its replica is being rebuilt")
 
-// writeCounter is the counterpart of createVersion for a write to a counter. It creates a version
-// even for a retry of a request that was already applied. The caller must hold the item's latch,
-// and SegmentLog.mu for reading.
+// writeCounter applies an increment or a reset to a counter, and sets the item's new state. It
+// creates a version even for a retry of a request that was already applied. The caller must hold
+// the item's latch, and SegmentLog.mu for reading.
 func (s *Store) writeCounter(clock *causal.Clock, it *itemUpdate, p PutRequest) (PutResult, error) {
 	watermarks := s.watermarks.For(p.Group, p.Key.Token)
 	if watermarks.Rebuilding {
 		return PutResult{}, ErrCounterRebuilding
 	}
 	state := s.mergeBase(it, &p)
-	// A reset cancels the increments that the coordinator read from the replicas, so merge that
-	// state (ReadState) into the item instead of p.Base. Nothing is lost: p.Base holds the earlier
-	// writes that the client's session guarantees require, and ReadState includes them too.
+	// A reset cancels the increments that the coordinator read from the replicas, which are in
+	// w.ReadState. Merge w.ReadState into the item instead of p.Base. Skipping p.Base is safe: it
+	// holds earlier writes of the client's session, and w.ReadState includes those writes too.
 	if w := p.Write.Counter; w.Reset {
 		state = s.mergeAndPurge(it, &MergeRequest{Key: p.Key, Policy: p.Policy, State: w.ReadState, Group: p.Group})
 	}

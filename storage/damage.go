@@ -118,7 +118,8 @@ func (q *Quarantine) List(after *Key, limit int) ([]Key, error) {
 	return keys, err
 }
 
-// loadAllowQuarantined is like load, but also accepts a quarantined item.
+// loadAllowQuarantined reads an item for modification. Unlike load, it also succeeds if the item is
+// quarantined.
 func (t *itemTable) loadAllowQuarantined(k Key, read readFunc) (*itemUpdate, error) {
 	it, err := t.load(k, read)
 	if !errors.Is(err, errQuarantined) {
@@ -132,9 +133,9 @@ func (t *itemTable) loadAllowQuarantined(k Key, read readFunc) (*itemUpdate, err
 	return it, nil
 }
 
-// loadForBatch is loadAllowQuarantined for a batch that may change an item more than once. The
-// database does not show the batch's changes yet, so seen keeps the items that the batch has
-// already loaded. seen may be nil if all items are distinct.
+// loadForBatch reads a possibly quarantined item for a batch that may change the item more than
+// once. The database does not show the batch's changes yet, so loaded items are kept in the map
+// seen, by database key, and reused. The map may be nil if all items are distinct.
 func (t *itemTable) loadForBatch(seen map[string]*itemUpdate, k Key, read readFunc) (*itemUpdate, error) {
 	if err := k.Validate(); err != nil {
 		return nil, err
@@ -199,6 +200,8 @@ func (q *Quarantine) Repair(ctx context.Context, m RepairRequest) (repaired bool
 	return repaired, err
 }
 
+// applyRepair merges m.State into a quarantined item and lifts the quarantine. It returns a nil
+// commit if the item is not quarantined. The caller must hold the item's latch.
 func (q *Quarantine) applyRepair(m *RepairRequest) (*commit, error) {
 	it, err := q.items.loadAllowQuarantined(m.Key, q.engine.read)
 	if err != nil || !it.old.quarantined {

@@ -26,12 +26,12 @@ type engine struct {
 	dir             *directory
 	db              *pebble.DB
 	ingestWriter    ingestWriter
-	diskHealth      io.Closer // stops the slow-disk monitor; may be nil
-	syncLog         *syncLog
-	space           *spaceMonitor
-	valueSeparation *valueSeparation
-	throttle        writeThrottle
-	summaries       summaryState
+	diskHealth      io.Closer        // stops the slow-disk monitor; may be nil
+	syncLog         *syncLog         // synced file lengths, to detect damaged write-ahead logs
+	space           *spaceMonitor    // rejects writes when the disk is nearly full
+	valueSeparation *valueSeparation // policy for storing large values in blob files
+	throttle        writeThrottle    // delays writes while compactions are behind
+	summaries       summaryState     // validity of the value-less copies of large records
 	clock           atomic.Pointer[causal.Clock]
 	hlcBound        monotonicValue // persisted upper bound on the clock; see Store.SetHLCBound
 
@@ -39,19 +39,19 @@ type engine struct {
 	// process that generated the record's actor (its writer ID in version vectors). After a
 	// restart, the IDs differ, so the actor is not reused. See ActorAllocator.assignActor.
 	processID       uint64
-	randMu          sync.Mutex
-	stripes         *stripes
-	corruptKeys     *corruptKeySet
+	randMu          sync.Mutex          // serializes reads of opts.Rand
+	stripes         *stripes            // striped locks (latches) that serialize changes to items
+	corruptKeys     *corruptKeySet      // corrupt records that await quarantine
 	largeReadMemory *semaphore.Weighted // enforces Options.RecordLoadBytes
 
 	// The commit pipeline updates the following structures whenever it applies a batch.
 	cache        *itemCache
 	keyFilter    atomic.Pointer[keyFilter] // Bloom filter of item keys; nil until a large batch write
 	merkleLeaves *leafIndex
-	segments     *SegmentLog
-	logPosition  *LogPosition
+	segments     *SegmentLog  // change log for continuous backup
+	logPosition  *LogPosition // write-ahead log position, to detect disk rollbacks
 
-	ops opTracker
+	ops opTracker // in-flight operations, which Store.Close waits for
 	// commits queues the applied batches for syncLoop, which waits for their fsyncs.
 	commits        chan *commit
 	syncLoopDone   chan struct{}

@@ -110,7 +110,7 @@ func (e *CorruptFileError) Error() string {
 // ClusterMismatchError indicates that the directory belongs to a cluster other than the one being
 // joined.
 type ClusterMismatchError struct {
-	Have, Want         [16]byte
+	Have, Want         [16]byte // IDs of the directory's cluster and of the cluster being joined
 	HaveName, WantName string
 }
 
@@ -145,9 +145,9 @@ func (e *CorruptRecordError) Unwrap() error { return e.Err }
 
 // KeySizeError indicates that a key component or a name is missing or too long.
 type KeySizeError struct {
-	Part     string
-	Size     int
-	Min, Max int
+	Part     string // what has the invalid length, such as "sort key"
+	Size     int    // actual length in bytes
+	Min, Max int    // allowed lengths, inclusive
 }
 
 func (e *KeySizeError) Error() string {
@@ -179,7 +179,7 @@ var ErrRequestIDEvicted = fmt.Errorf(
 // cannot determine whether an earlier attempt took effect.
 type RequestIDTooOldError struct {
 	Age    time.Duration // age of the request ID at the time of the write
-	Window time.Duration
+	Window time.Duration // maximum allowed age
 }
 
 func (e *RequestIDTooOldError) Error() string {
@@ -228,8 +228,8 @@ type HintQuotaError struct {
 	Target      NodeID
 	NeededBytes int64 // bytes that the hint would add
 	UsedBytes   int64 // bytes already charged to the exceeded quota
-	Limit       int64
-	NodeWide    bool // the node-wide quota was exceeded, rather than the target's
+	Limit       int64 // size of the exceeded quota in bytes
+	NodeWide    bool  // the node-wide quota was exceeded, rather than the target's
 }
 
 func (e *HintQuotaError) Error() string {

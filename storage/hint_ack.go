@@ -44,6 +44,8 @@ func (hs *HintStore) Ack(ctx context.Context, acks []HintAck) (acked []bool, err
 	return acked, errs
 }
 
+// ack adds the deletion of one delivered hint to b. It returns false if the hint must be kept. The
+// map seen holds the items that the batch has already loaded.
 func (hs *HintStore) ack(b *batch, seen map[string]*itemUpdate, ack *HintAck) (bool, error) {
 	h := &ack.Hint
 	it, err := hs.items.loadForBatch(seen, h.Key, hs.engine.read)

@@ -14,15 +14,15 @@ type hintUsage struct {
 
 	mu         sync.Mutex // never held across I/O
 	targets    map[NodeID]HintStats
-	totalBytes int64
+	totalBytes int64 // hint quota used by all targets together
 }
 
 // hintUsageDelta is a change to the hint count and byte total of one target node. If enforceQuota
 // is set and the change would exceed a quota, tryApply rejects all the changes in the same call.
 type hintUsageDelta struct {
 	target       NodeID
-	numHints     int64
-	bytes        int64
+	numHints     int64 // change in the number of hints; negative for a deletion
+	bytes        int64 // change in the bytes charged to the hint quota
 	enforceQuota bool
 }
 

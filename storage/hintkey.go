@@ -27,7 +27,7 @@ type Hint struct {
 	// QuotaBytes is the number of bytes of the hint quota that this hint uses.
 	QuotaBytes int64
 
-	kind hintKind
+	kind hintKind // whether this node stores the item only on Target's behalf
 }
 
 // appendHintKey appends a hint's key: 'h', target, since (the hint's creation time), bucket and the

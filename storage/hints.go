@@ -18,8 +18,8 @@ type HintStore struct {
 
 // HintStats summarizes the hints stored for one target.
 type HintStats struct {
-	Target NodeID
-	Items  int64
+	Target NodeID // the node to which the hints must be delivered
+	Items  int64  // number of hints, one per item
 	// Bytes is the total charge against the hint quota.
 	Bytes int64
 	// OldestCreatedAt is the creation time of the oldest hint.
@@ -151,8 +151,8 @@ func (hs *HintStore) Add(ctx context.Context, k Key, target NodeID, epoch uint64
 }
 
 // ForEachUndeliveredUpTo finds the hints that may hold an undelivered write with a timestamp at or
-// below h. It calls found for each hint whose item has such a version or is corrupt. want is a
-// filter: if it returns false for a hint, that hint is skipped without reading the item.
+// below h. It calls the found callback for each hint whose item has such a version or is corrupt.
+// If the want callback returns false for a hint, the hint is skipped without reading its item.
 func (hs *HintStore) ForEachUndeliveredUpTo(
 	ctx context.Context, h causal.HLC, want func(bucket, token uint64) bool, found func(bucket, token uint64),
 ) error {

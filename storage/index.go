@@ -33,6 +33,7 @@ type IndexID struct{ Bucket, Index uint64 }
 // indexKeySize is the length of the result of IndexID.key: the kind byte, bucket ID and index ID.
 const indexKeySize = 1 + 8 + 8
 
+// key returns a database key that consists of the record kind, the bucket ID and the index ID.
 func (id IndexID) key(kind byte) []byte {
 	return slices.Clip(binary.BigEndian.AppendUint64(bucketPrefix(kind, id.Bucket), id.Index))
 }
@@ -71,6 +72,7 @@ func (ix *localIndex) progress() float64 {
 // Indexes returns the secondary indexes.
 func (s *Store) Indexes() *IndexStore { return &s.items.indexes }
 
+// all returns the indexes by bucket ID. The caller must not modify the map.
 func (is *IndexStore) all() map[uint64][]*localIndex {
 	if m := is.byBucket.Load(); m != nil {
 		return *m
@@ -139,6 +141,8 @@ func (is *IndexStore) replace(ctx context.Context, id IndexID, next *localIndex)
 	}, all...)
 }
 
+// stageNewIndex adds the definition of ix to b. If the bucket already has items, it marks the index
+// as not yet built.
 func (is *IndexStore) stageNewIndex(b *batch, ix *localIndex) error {
 	items := bucketPrefix(itemPrefix, ix.id.Bucket)
 	hasItems, err := is.engine.hasKeys(items, prefixEnd(items))

@@ -15,13 +15,13 @@ const (
 // itemChunk is a run of consecutive items of one bucket.
 type itemChunk struct {
 	keys  []Key
-	bytes int
+	bytes int     // total size of the items' keys and records
 	next  *[]byte // key of the item after the chunk (see AppendRangeKey), or nil at the end
 }
 
-// nextChunk lists the items for one step of an index build or scrub, starting at the key from. It
-// takes no latches, so it can miss an item that is created concurrently. That is safe, because the
-// write that creates an item also adds its index entries.
+// nextChunk lists the items for one step of an index build or scrub, starting at the given key (see
+// AppendRangeKey). It takes no latches, so it can miss an item that is created concurrently. That
+// is safe, because the write that creates an item also adds its index entries.
 func (is *IndexStore) nextChunk(bucket uint64, from []byte) (c itemChunk, err error) {
 	prefix := bucketPrefix(itemPrefix, bucket)
 	lower, upper := slices.Concat(prefix, from), prefixEnd(prefix)

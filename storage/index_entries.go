@@ -78,6 +78,8 @@ func (is *IndexStore) changesFor(it *itemUpdate) (*indexEntryChanges, error) {
 	return c, nil
 }
 
+// appendDifference appends the set difference of its two key sets (the first minus the second) to
+// dst.
 func appendDifference(dst [][]byte, keys, except indexEntryKeys) [][]byte {
 	for _, key := range keys {
 		if !except.has(key) {

@@ -18,7 +18,7 @@ import (
 //	entry prefix of the index(17) phase(1) [entry or range key]
 const indexScrubMetaName = "scrub/indexes"
 
-// indexScrubStep scrubs a few index entries or items, starting at the key from. It returns the key
+// indexScrubStep scrubs a few index entries or items, starting at the given key. It returns the key
 // at which to resume, or nil at the end.
 type indexScrubStep func(
 	ctx context.Context, ix *localIndex, from []byte, throttle func(int) error,
@@ -82,8 +82,8 @@ func (is *IndexStore) scrubIndex(ctx context.Context, ix *localIndex, resumeAt [
 // NumRepaired returns the number of wrong entries that Scrub has corrected since Open.
 func (is *IndexStore) NumRepaired() uint64 { return is.numRepaired.Load() }
 
-// repair applies the index corrections that fill adds to a batch, as IndexStore.update does, and
-// counts them in numRepaired.
+// repair corrects index entries. It latches the items with the given keys, calls fill to add
+// corrections to a batch, applies the batch, and counts the corrections in numRepaired.
 func (is *IndexStore) repair(ctx context.Context, ix *localIndex, keys []Key, fill func(*batch) error) error {
 	var changes uint32
 	err := is.update(ctx, ix, keys, func(b *batch) error {
@@ -97,6 +97,8 @@ func (is *IndexStore) repair(ctx context.Context, ix *localIndex, keys []Key, fi
 	return err
 }
 
+// addMissingEntries scans the next few items of the bucket, and adds the index entries that they
+// lack. It returns the key at which to resume, or nil at the end.
 func (is *IndexStore) addMissingEntries(
 	ctx context.Context, ix *localIndex, from []byte, throttle func(int) error,
 ) (next *[]byte, err error) {
@@ -131,6 +133,8 @@ func (is *IndexStore) stageMissingEntries(b *batch, ix *localIndex, k Key) error
 	return changes.stage(b)
 }
 
+// deleteStaleEntries scans the next few index entries, and deletes those that no longer match their
+// items. It returns the key at which to resume, or nil at the end.
 func (is *IndexStore) deleteStaleEntries(
 	ctx context.Context, ix *localIndex, from []byte, throttle func(int) error,
 ) (next *[]byte, err error) {

@@ -16,6 +16,8 @@ import (
 //	count(1) (type(1) pointer(escaped))* building(1) [range key]
 const indexStateFormat = 1
 
+// stageState adds a record with the index's definition and build progress to b. resumeAt is the key
+// of the next item to index, or nil if the index is built.
 func (ix *localIndex) stageState(b *batch, resumeAt *[]byte) error {
 	return b.set(ix.id.key(indexStatePrefix), indexStateFormat, ix.encodeState(resumeAt))
 }

@@ -52,8 +52,8 @@ func (b *batch) canIngest() bool {
 	return true
 }
 
-// ingest is like apply for a batch that satisfies canIngest. The batch is durable when ingest
-// returns.
+// ingest writes b as SSTables and adds them to the database, bypassing the write-ahead log. b must
+// satisfy canIngest. The batch is durable when ingest returns.
 func (e *engine) ingest(b *batch) error {
 	err := e.applyAndPublish(b, func() error {
 		paths, err := e.writeTables(b)

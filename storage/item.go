@@ -12,8 +12,8 @@ import (
 // Merkle leaves. Every component that modifies an item does so through itemTable.
 type itemTable struct {
 	engine    *engine
-	promises  *promiseTable
-	hintUsage *hintUsage
+	promises  *promiseTable // Paxos promises of linearizable items
+	hintUsage *hintUsage    // number and size of the stored hints, per target node
 	indexes   IndexStore
 }
 
@@ -24,7 +24,7 @@ type itemUpdate struct {
 	dbKey     []byte
 	old       record
 	oldDigest causal.Digest
-	exists    bool
+	exists    bool // the item had a record before this update
 	dirty     bool // changed by the current batch
 	// oldRecordInferred is set if the stored record was not read: oldDigest came from the
 	// coordinator, and old is empty. See inferFromPredecessor.
@@ -224,6 +224,8 @@ func (it *itemUpdate) stageHints(b *batch) error {
 	return nil
 }
 
+// hintValue encodes the database value of the hint for target t. key is the hint's database key.
+// The size of s, the item's state, determines a fallback's charge against the hint quota.
 func (it *itemUpdate) hintValue(key []byte, t hintTarget, s causal.State) []byte {
 	return appendHintValue(nil, key, t.kind, t.epoch, hintQuotaBytes(t.kind, it.dbKey, s.Size()))
 }

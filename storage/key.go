@@ -51,8 +51,8 @@ type NodeID = [16]byte
 // Key identifies an item. Token must be the token that the ring derives from Bucket and Partition.
 // The store orders items by Token and does not verify it.
 type Key struct {
-	Bucket, Token   uint64
-	Partition, Sort []byte
+	Bucket, Token   uint64 // bucket ID, and the item's hash position on the ring
+	Partition, Sort []byte // partition key and sort key
 }
 
 // Validate returns a *KeySizeError if a component of k is too long or the partition key is empty.

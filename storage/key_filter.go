@@ -27,9 +27,10 @@ const (
 // forget deleted keys. An overfull filter has more false positives, which only cost extra Pebble
 // lookups.
 //
-// Invariant: the filter contains every stored item key below scannedTo. A writer adds its keys after
-// applying them and before releasing their latches. A writer that found no filter applied its keys
-// before the scan began, so the scan sees them.
+// Invariant: the filter contains every stored item key below scannedTo. A writer adds its keys
+// after applying them and before releasing their latches. If the filter does not exist yet, the
+// writer adds nothing. Its keys are then in the database before the scan begins, so the scan adds
+// them.
 type keyFilter struct {
 	seed  maphash.Seed
 	words []atomic.Uint64 // each key sets up to five bits of one word

@@ -44,7 +44,7 @@ func (s *Store) RecordSize(k Key) int {
 // viewWithinBudget calls visit with the value under key, within the memory limit
 // Options.RecordLoadBytes. It must know the size of a value before loading it, which Pebble's Get
 // does not allow, so it uses an iterator. A large value is in a blob file or a memtable, so the
-// seek does not load it. See viewValueUpTo for maxBytes.
+// seek does not load it. If maxBytes is positive, a larger value yields *TooLargeError.
 func (e *engine) viewWithinBudget(key []byte, maxBytes int, visit func([]byte) error) error {
 	it, err := e.db.NewIter(&pebble.IterOptions{})
 	if err != nil {

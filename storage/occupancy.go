@@ -19,6 +19,8 @@ type leafOccupancy struct{ buckets sync.Map } // bucket ID -> *blockCounts
 // blockCounts holds the number of nonempty leaves in each block of one bucket.
 type blockCounts [LeafCount / leavesPerBlock]atomic.Int32
 
+// add adjusts the number of nonempty leaves in the block that contains leaf k. n is 1 if the leaf
+// became nonempty, and -1 if it became empty.
 func (f *leafOccupancy) add(k leafID, n int32) {
 	b, ok := f.buckets.Load(k.bucket)
 	if !ok {

@@ -10,7 +10,7 @@ import (
 // nothing uses Pebble after Close.
 type opTracker struct {
 	inFlight *atomic.Int64 // number of in-flight operations, plus the trackerClosed bit
-	drained  chan struct{}
+	drained  chan struct{} // signaled once the tracker is closed and no operation is in flight
 }
 
 // trackerClosed is the bit of opTracker.inFlight that close sets.
@@ -20,6 +20,7 @@ func newOpTracker() opTracker {
 	return opTracker{inFlight: new(atomic.Int64), drained: make(chan struct{}, 1)}
 }
 
+// enter registers an operation, or returns ErrClosed. On success, the caller must call exit.
 func (g opTracker) enter() error {
 	if g.inFlight.Add(1)&trackerClosed != 0 {
 		g.exit()

@@ -23,7 +23,7 @@ const (
 
 // promise is an item's explicit Paxos promise, which is stored separately from its record.
 type promise struct {
-	loaded bool
+	loaded bool   // promiseTable.load has filled in the fields below
 	key    []byte // the promise's database key; set by promiseTable.load
 	// exists is set if a promise is on disk. storedBallot is its ballot, or zero if it is corrupt.
 	exists       bool
@@ -43,6 +43,8 @@ type promiseTable struct {
 	filterCounts [1 << 14]atomic.Int32
 }
 
+// filterCounter returns the Bloom filter counter for a promise's database key. A count of zero
+// means that no promise is stored under the key.
 func (pt *promiseTable) filterCounter(key []byte) *atomic.Int32 {
 	return &pt.filterCounts[maphash.Bytes(pt.engine.cache.seed, key)%uint64(len(pt.filterCounts))]
 }
@@ -229,6 +231,8 @@ func (pt *promiseTable) purge(ctx context.Context) error {
 	return nil
 }
 
+// purgeKey deletes the Paxos promise under the given database key if the promise is redundant. It
+// replaces a corrupt promise with one for a higher ballot.
 func (pt *promiseTable) purgeKey(ctx context.Context, key []byte) error {
 	it := &itemUpdate{dbKey: append([]byte{itemPrefix}, key[1:]...)}
 	var err error

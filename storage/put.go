@@ -131,8 +131,8 @@ func (s *Store) put(ctx context.Context, p PutRequest) (PutResult, Commit, error
 	result, err := s.createVersion(clock, it, p)
 	// A large item may have been loaded without its values (see summary.go). If the new state needs
 	// them, load them and create the version again. This branch also runs if createVersion failed
-	// for such an item. That is intended: the size limit check may pass once the old values are
-	// counted.
+	// for such an item, because the failure may be spurious. The size limit rejects only writes
+	// that grow an item, and without its old values the item looked smaller than it is.
 	if it.needsOldValues(result.State) {
 		if err = s.items.loadOldValues(it); err == nil {
 			result, err = s.createVersion(clock, it, p)
@@ -160,8 +160,8 @@ func (s *Store) put(ctx context.Context, p PutRequest) (PutResult, Commit, error
 }
 
 // completePut runs after a put has been applied. It remembers the request ID to detect retries (see
-// requestLog), and attaches the replica's watermarks to the result. before is the item's previous
-// state. The caller must still hold the item's latch.
+// requestLog), and attaches the replica's watermarks to the result. The argument before is the
+// item's previous state. The caller must still hold the item's latch.
 func (s *Store) completePut(p *PutRequest, before causal.State, result *PutResult) {
 	if !result.AlreadyApplied && (p.Policy == causal.Siblings || p.Policy == causal.AddWins) && !p.TTLUpdate.IsTouch() {
 		s.requests.add(before, &result.Version)
@@ -213,7 +213,8 @@ func (s *Store) createVersion(clock *causal.Clock, it *itemUpdate, p PutRequest)
 	return PutResult{State: next, Version: v, Predecessor: s.predecessor(it, &p)}, nil
 }
 
-// mergeBase returns the item's state, merged with p.Base if that is set.
+// mergeBase returns the state on which the put builds: the stored state, merged with any earlier
+// writes that the caller supplied in p.Base.
 func (s *Store) mergeBase(it *itemUpdate, p *PutRequest) causal.State {
 	if p.Base == nil {
 		return it.old.state
@@ -241,8 +242,8 @@ func requestTimestamp(clock *causal.Clock, after causal.HLC, id causal.RequestID
 	return h, nil
 }
 
-// CheckLimits returns *ItemLimitError if the change from before to after exceeds the limits that
-// Put enforces. It lets the coordinator of a linearizable write, which bypasses Put, enforce them
+// CheckLimits returns *ItemLimitError if an item's new state has more siblings or bytes than Put
+// allows. It lets the coordinator of a linearizable write, which bypasses Put, enforce these limits
 // before proposing a value. Any change that does not grow the item is allowed, so that an oversized
 // item can be fixed.
 func (s *Store) CheckLimits(before, after causal.State) error {
@@ -256,7 +257,7 @@ func (s *Store) CheckLimits(before, after causal.State) error {
 }
 
 // applyPut adds hints for the owners in p.FallbackFor and p.HintTargets, and writes the item if its
-// state or its hints changed. since is the creation time of new hints.
+// state or its hints changed. The argument since is the creation time of new hints.
 func (s *Store) applyPut(it *itemUpdate, p PutRequest, changed bool, since causal.HLC) (*commit, error) {
 	addTargets := func(nodes []NodeID, kind hintKind) error {
 		for _, node := range nodes {

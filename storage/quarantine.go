@@ -26,14 +26,15 @@ type quarantineLog struct {
 	maxBytes   int64
 	entries    []quarantineEntry // oldest first
 	nextSeqNum uint64
-	bytes      atomic.Int64
+	bytes      atomic.Int64 // total size of the entries
 	// numDiscarded counts the records that were evicted, or were too large to save.
 	numDiscarded atomic.Int64
 }
 
+// quarantineEntry describes the saved copy of one corrupt record.
 type quarantineEntry struct {
 	bucket, seqNum uint64
-	size           int64
+	size           int64 // in bytes, including quarantineEntryOverheadBytes
 }
 
 func (q *quarantineLog) entryKey(e quarantineEntry) []byte {

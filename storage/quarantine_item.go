@@ -46,6 +46,8 @@ func (q *Quarantine) Isolate(ctx context.Context, key []byte) (quarantined bool,
 // minItemKeySize is the length of an item key up to and including its token.
 const minItemKeySize = 1 + 8 + 8
 
+// applyIsolate writes the batch that replaces the corrupt record under key, and reports whether the
+// item was quarantined. The caller must hold the item's latch.
 func (q *Quarantine) applyIsolate(ctx context.Context, key []byte, stripe int) (*commit, bool, error) {
 	value, err := q.engine.read(key)
 	if err != nil {
@@ -53,9 +55,9 @@ func (q *Quarantine) applyIsolate(ctx context.Context, key []byte, stripe int) (
 	}
 	itemKey, keyErr := DecodeKey(key)
 	if _, err := decodeRecord(key, value); value == nil || err == nil && keyErr == nil {
-		// The record is no longer corrupt, but its Merkle leaf may be wrong, because the record's
-		// hash may have been subtracted from the leaf twice: once by a Recount that found the
-		// record corrupt, and again by a write that replaced the record without reading it.
+		// The record is no longer corrupt, but its Merkle leaf may be wrong. A Recount that found
+		// the record corrupt has subtracted the record's hash from the leaf. A write that then
+		// replaced the record without reading it would have subtracted the hash again.
 		return nil, false, q.trees.recomputeLeaf(ctx, leafIDForItem(key))
 	}
 	if err := q.engine.space.admit(len(key) + len(value)); err != nil {

@@ -70,6 +70,7 @@ func isIntactSummary(key, value []byte) bool {
 	return err == nil
 }
 
+// seek moves the iterator to key, and reports whether the key exists.
 func (r *pointReader) seek(key []byte) bool {
 	return r.it.SeekPrefixGE(key) && bytes.Equal(r.it.Key(), key)
 }
@@ -96,8 +97,8 @@ func (r *pointReader) close() {
 	}
 }
 
-// viewSummary is like viewValue, but for a large record it may pass visit the summary, which is the
-// record without its values.
+// viewSummary calls visit with the record under key, if there is one. For a large record, visit may
+// instead receive the summary, which is the record without its values.
 func (e *engine) viewSummary(key []byte, visit func([]byte) error) error {
 	if !e.summaries.inUse.Load() {
 		return e.viewValue(key, visit)

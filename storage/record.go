@@ -47,7 +47,7 @@ type record struct {
 	// ActorAllocator.assignActor.
 	actorProcessID uint64
 	actor          causal.Actor // the writer ID of the versions that this replica creates
-	hintTargets    []hintTarget
+	hintTargets    []hintTarget // owners that lack this state, sorted by node ID
 	state          causal.State
 	// quarantined is set if this record replaces a corrupt one, so state may lack acknowledged
 	// writes. Until Repair, the record is excluded from quorums and from its Merkle leaf, and Put
@@ -66,7 +66,7 @@ type hintTarget struct {
 	node      NodeID
 	kind      hintKind
 	createdAt causal.HLC
-	epoch     uint64
+	epoch     uint64 // the oldest ring epoch in which the owner missed a write
 }
 
 // hintKind determines a hint's charge against the hint quota.
@@ -81,6 +81,8 @@ const (
 	kindHintOnly hintKind = 2
 )
 
+// findTarget returns the index of node in r.hintTargets, or the index at which to insert it, and
+// whether it is present.
 func (r *record) findTarget(node NodeID) (int, bool) {
 	return slices.BinarySearchFunc(r.hintTargets, node, func(t hintTarget, n NodeID) int {
 		return bytes.Compare(t.node[:], n[:])

@@ -43,8 +43,8 @@ func (t *watermarkTable) mergePartitions(group, merged, shift int) Watermarks {
 	return out
 }
 
-// stageRepartition adds changes to b that delete the stored watermarks of the table old and write
-// those of the table next. It does nothing if both are the same table.
+// stageRepartition adds changes to b that replace all stored watermarks after the number of
+// partitions has changed. It does nothing if old == next.
 func stageRepartition(b *batch, old, next *watermarkTable) error {
 	if old == next {
 		return nil

@@ -25,20 +25,22 @@ type requestLog struct {
 
 // loggedItem holds the request IDs that the requestLog remembers for one item.
 type loggedItem struct {
-	actor causal.Actor
+	actor causal.Actor // this replica's writer ID for the item, and the key in requestLog.items
 	ids   map[causal.RequestID]struct{}
 	// evictedUpToMillis is the Unix time in milliseconds up to which request IDs may be missing
 	// from ids. Every later request ID that this actor applied is in ids.
 	evictedUpToMillis int64
 }
 
+// loggedRequest is an entry in the eviction queue: a request ID and the item that the request
+// wrote.
 type loggedRequest struct {
 	item *loggedItem
 	id   causal.RequestID
 }
 
-// add records the request ID of the new version v. before is the item's previous state. An item
-// enters the log when its causal history starts to evict request IDs.
+// add records the request ID of the new version v. The argument before is the item's previous
+// state. An item enters the log when its causal history starts to evict request IDs.
 func (l *requestLog) add(before causal.State, v *causal.Version) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -55,9 +57,10 @@ func (l *requestLog) add(before causal.State, v *causal.Version) {
 		}
 	}
 	if item != nil {
-		// Log the request IDs of the previous versions too, even those of other writers. lookup
-		// relies on the version vector to notice other writers, but an expired version can be
-		// replaced without leaving a vector entry. See causal.State.historyReplacingExpired.
+		// Log the request IDs of the previous versions too, even those of other writers. The lookup
+		// method normally learns of other writers from the version vector. However, replacing an
+		// expired version can leave no vector entry, so lookup would mistake a retry of that
+		// version's request for a new request. See causal.State.historyReplacingExpired.
 		for i := range before.Versions {
 			l.push(item, before.Versions[i].RequestID)
 		}

@@ -54,8 +54,8 @@ func (mt *MerkleTrees) Scrub(
 	}
 }
 
-// scrubStepEnd returns the last Merkle leaf of the scrub step that starts at the leaf first, so
-// that the step covers about scrubStepItems items.
+// scrubStepEnd returns the last Merkle leaf of the scrub step that starts at the given leaf. It
+// chooses the end so that the step covers about scrubStepItems items.
 func (mt *MerkleTrees) scrubStepEnd(bucket uint64, first int) int {
 	last := first
 	for items := int64(0); last < LeafCount-1 && last-first < scrubStepLeaves-1; last++ {
@@ -75,7 +75,7 @@ type ScrubProgress struct {
 	// LastStartMillis and LastEndMillis are the start and end times of the last complete pass.
 	// Until a pass completes, LastStartMillis is the start time of the first pass.
 	LastStartMillis, LastEndMillis int64
-	Position                       ScrubPosition
+	Position                       ScrubPosition // where the current pass resumes
 }
 
 const (

@@ -48,23 +48,24 @@ type SegmentLog struct {
 	engine *engine
 
 	mu sync.RWMutex
-	// lastBoundary is the timestamp at which the last whole second ended (causal.HLC.Boundary), as
-	// of the last call to rotate. A write in a later second than the open segment must call rotate
-	// first. lastBoundary is 0 if segments are disabled.
+	// lastBoundary is the latest one-second boundary (causal.HLC.Boundary) that the log has
+	// reached, normally the start of the open segment. A write whose timestamp is past the next
+	// boundary must first call rotate to start a new segment. lastBoundary is 0 if segments are
+	// disabled.
 	lastBoundary atomic.Uint64
 	// defaultLeafModTime is the modification time to assume for a Merkle leaf that has none. Leaves
 	// store a modification time only while log segments are enabled, so a leaf without one was last
-	// written before they were enabled. The value is an upper bound on that moment, or 0 if
-	// segments are not enabled.
+	// written before they were enabled. The value is an upper bound on the time at which segments
+	// were enabled, or 0 if they are disabled.
 	defaultLeafModTime atomic.Uint64
 	// archivedUpTo is the timestamp up to which the backup archive is complete, or NoArchive.
 	// exitedProcesses lists the IDs of the processes that exited before archiving all of their
 	// changes. See SetArchivedUpTo.
 	archivedUpTo    atomic.Uint64
 	exitedProcesses atomic.Pointer[[]uint64]
-	openSegment     *Segment   // guarded by mu
-	finished        []*Segment // finished segments, oldest first; guarded by mu
-	numEntries      atomic.Int64
+	openSegment     *Segment     // guarded by mu
+	finished        []*Segment   // finished segments, oldest first; guarded by mu
+	numEntries      atomic.Int64 // item changes that all unclosed segments track in memory
 	retainedBytes   atomic.Int64 // total size of the records that entries retain
 	maxEntries      int64        // limit on numEntries
 	seed            maphash.Seed
@@ -93,6 +94,7 @@ type Segment struct {
 	closed bool
 }
 
+// segmentShard holds a backup log segment's changes to the items whose keys hash to this shard.
 type segmentShard struct {
 	mu        sync.Mutex
 	entries   []segmentEntry
@@ -118,7 +120,7 @@ type segmentEntry struct {
 	record []byte
 }
 
-// Start enables log segments. The first segment starts at the timestamp from, and includes every
+// Start enables log segments. The first segment starts at the given timestamp, and includes every
 // item with a later timestamp, regardless of when the item was stored. Start does nothing if
 // segments are already enabled.
 func (sl *SegmentLog) Start(ctx context.Context, from causal.HLC) error {
@@ -263,8 +265,8 @@ func (sl *SegmentLog) rotate(h causal.HLC) {
 	if sl.openSegment.NeedsScan() {
 		// This may be the first segment after a restart, and h may be the timestamp of an old
 		// write. Extend the segment to the present, so that it covers the node's whole downtime. A
-		// restore from backup relies on that to detect data loss that a disk rollback would
-		// otherwise hide.
+		// restore from backup needs a segment that spans the downtime to detect writes that were
+		// lost in a disk rollback.
 		h = max(h, sl.engine.clock.Load().Latest())
 	}
 	end := h.Boundary()
@@ -502,6 +504,8 @@ func (l *Segment) emitItem(entries []*segmentEntry, emit func(uint64, []byte, []
 	return emitExtraStates(entries, emit)
 }
 
+// emitExtraStates emits the item states that are held in the entries themselves, because the
+// segment's database snapshot may lack them. An example is the last state of a removed item.
 func emitExtraStates(entries []*segmentEntry, emit func(uint64, []byte, []byte) error) error {
 	for _, n := range entries {
 		if n.extraState != nil {
@@ -580,8 +584,9 @@ func maxStoreTime(s causal.State) causal.HLC {
 }
 
 // changedLeaves returns the Merkle leaves written after the start of the segment, sorted by leaf
-// number. A leaf without a timestamp is assumed to have been written at defaultLeafModTime. A
-// corrupt leaf is always included.
+// number. A leaf has no modification time if it was last written before backups were enabled. Such
+// a leaf counts as written when they were enabled (defaultLeafModTime). A corrupt leaf is always
+// included.
 func (l *Segment) changedLeaves(ctx context.Context) (out []leafID, err error) {
 	untimed := causal.HLC(l.segmentLog.defaultLeafModTime.Load())
 	err = l.segmentLog.engine.forEachRecordIn(ctx, l.snapshot, []byte{leafPrefix}, []byte{leafPrefix + 1}, false,

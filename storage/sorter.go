@@ -28,7 +28,7 @@ type Sorter struct {
 	mu            sync.Mutex
 	bufferedBytes int
 	buffer        []keyValue
-	numAdded      uint64
+	numAdded      uint64   // number of calls to Add; appended to each key to make it unique
 	runFiles      []string // paths of the sorted runs, one file per flushed buffer
 	// runWriter tracks the background write of the latest run, which overlaps with calls to Add.
 	runWriter errgroup.Group
@@ -77,6 +77,7 @@ func (s *Sorter) startFlush() error {
 	return nil
 }
 
+// writeRun sorts pairs by key and writes them to an SSTable at path.
 func (s *Sorter) writeRun(path string, pairs []keyValue) error {
 	slices.SortFunc(pairs, func(a, b keyValue) int { return bytes.Compare(a.key, b.key) })
 	file, err := s.fs.Create(path, vfs.WriteCategoryUnspecified)

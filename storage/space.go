@@ -45,7 +45,7 @@ func ballastSize(reserve, memTable uint64) uint64 {
 
 // spaceThresholds maps free space to a spaceLevel. All quantities are in bytes.
 type spaceThresholds struct {
-	reserve uint64
+	reserve uint64 // disk space that the store keeps free
 	// ballast is the size of the ballast file. While the file is missing, the thresholds rise by
 	// this amount, so that deleting the file does not appear to free space for writes.
 	ballast uint64
@@ -63,6 +63,7 @@ func (r spaceThresholds) fullThreshold(ballastMissing bool) uint64 {
 	return r.reserve
 }
 
+// resumeThreshold returns the free space at which a full store admits writes again.
 func (r spaceThresholds) resumeThreshold(ballastMissing bool) uint64 {
 	return r.fullThreshold(ballastMissing) + r.reserve/8
 }

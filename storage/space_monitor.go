@@ -26,7 +26,7 @@ type spaceMonitor struct {
 	configuredReserve uint64 // bytes to keep free; 0 selects automaticReserve
 	memTableBytes     uint64
 
-	ballast *ballast
+	ballast *ballast // placeholder file that is deleted to free space on a full disk
 	// level holds the current spaceLevel.
 	level              atomic.Int32
 	freeBytes          atomic.Uint64 // free bytes at the last poll
@@ -62,6 +62,7 @@ func (w *spaceMonitor) start() bool {
 	return true
 }
 
+// reserveFor returns the number of bytes to keep free on the disk that u describes.
 func (w *spaceMonitor) reserveFor(u vfs.DiskUsage) uint64 {
 	if w.configuredReserve > 0 {
 		return w.configuredReserve
@@ -162,6 +163,8 @@ func (w *spaceMonitor) admit(n int) error {
 // only at spaceCritical.
 func (w *spaceMonitor) admitUsingReserve(n int) error { return w.admitUpToLevel(spaceFull, n) }
 
+// admitUpToLevel accounts for a write of extraBytes bytes, or returns *DiskFullError if the disk is
+// fuller than maxLevel. If the write might make the disk full, it first measures free space again.
 func (w *spaceMonitor) admitUpToLevel(maxLevel spaceLevel, extraBytes int) error {
 	n := uint64(extraBytes)
 	if spaceLevel(w.level.Load()) == spaceOK &&

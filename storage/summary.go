@@ -38,9 +38,10 @@ const defaultMinSummarizedBytes = 4 << 10
 type summaryState struct {
 	// inUse is false if the database has no summaries, so that reads need not look for one.
 	inUse atomic.Bool
-	// previousMarker and currentMarker are the results of summaryMarker before and after this
-	// process opened the database. The summaries are up to date only if the marker stored with them
-	// equals previousMarker.
+	// A marker identifies one opening of the database (see summaryMarker). currentMarker is from
+	// this process, and previousMarker is from the process before it. A process that maintains
+	// summaries stores its marker, so they are up to date only if the stored marker equals
+	// previousMarker.
 	previousMarker, currentMarker []byte
 }
 
@@ -116,8 +117,8 @@ func valueBytes(s causal.State) (total int) {
 }
 
 // canSummarize reports whether r may have a summary, which lets writes skip reading r's values. A
-// record with hints may not, because the hint quota depends on the size of the values. A
-// linearizable record may not, because a Paxos acceptor replies with the value.
+// record with hints has no summary, because the hint quota depends on the size of the values. A
+// linearizable record has none either, because a Paxos acceptor replies with the value.
 func (r *record) canSummarize() bool {
 	return !r.quarantined && len(r.hintTargets) == 0 &&
 		!slices.ContainsFunc(r.state.Versions, func(v causal.Version) bool { return v.Paxos != nil })
@@ -139,10 +140,10 @@ func (e *engine) stageSummaries(b *batch) (err error) {
 	return err
 }
 
-// needsOldValues reports whether the caller must call loadOldValues before it stores the state
-// next. That applies only to an item that was loaded without its values. The values are needed if
-// next keeps an old version. They are also needed if next is empty, because continuous backup
-// records the last state of a removed item.
+// needsOldValues reports whether the caller must call loadOldValues before it stores the given new
+// state. That applies only to an item that was loaded without its values. The values are needed if
+// the new state keeps an old version. They are also needed if the new state is empty, because
+// continuous backup records the last state of a removed item.
 func (it *itemUpdate) needsOldValues(next causal.State) bool {
 	return (it.old.isSummary || it.oldRecordInferred) && (len(next.Versions) == 0 ||
 		slices.ContainsFunc(next.Versions, func(v causal.Version) bool { return it.old.state.Has(v.Dot) }))

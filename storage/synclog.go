@@ -49,9 +49,9 @@ const (
 
 // appendOnlyFile identifies a write-ahead log or MANIFEST, and holds its length and checksum.
 type appendOnlyFile struct {
-	kind   byte // 'l' for a write-ahead log, 'm' for a MANIFEST
-	number uint64
-	size   uint64
+	kind   byte   // 'l' for a write-ahead log, 'm' for a MANIFEST
+	number uint64 // Pebble's file number, such as 12 for 000012.log
+	size   uint64 // length in bytes
 	crc    uint32 // CRC-32C of the first size bytes
 }
 
@@ -88,7 +88,7 @@ type syncLog struct {
 	files         []appendOnlyFile // most recently synced last
 	file          vfs.File         // the sync log itself; nil until the first call to record
 	unsyncedBytes uint64           // growth of the files since the sync log's last fsync
-	buf           []byte
+	buf           []byte           // reused to encode the sync log
 }
 
 // readSyncLog loads the sync log from a database directory. It treats an undecodable sync log as

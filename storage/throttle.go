@@ -41,12 +41,14 @@ const (
 // compactionBacklog describes the background work that the LSM tree needs.
 type compactionBacklog struct {
 	sublevels int // number of L0 sublevels
-	readAmp   int
+	readAmp   int // read amplification: L0 sublevels plus nonempty lower levels
 	// valueBytes is the size of all values in blob files. garbageBytes is the size of the obsolete
 	// values that are waiting for a blob file rewrite while Pebble is busy with other compactions.
 	valueBytes, garbageBytes uint64
 }
 
+// isBehind reports whether compactions or blob file rewrites lag so far that writes should be
+// delayed.
 func (b compactionBacklog) isBehind() bool {
 	return b.sublevels > maxHealthySublevels || b.sublevels > 1 && b.readAmp > maxHealthyReadAmp ||
 		b.garbageBytes > maxHealthyGarbageBytes && float64(b.garbageBytes) > maxHealthyGarbageRatio*float64(b.valueBytes)
@@ -71,7 +73,7 @@ func nextDelayPerKiB(current, elapsed time.Duration, backlog compactionBacklog) 
 // writes. Merges from other nodes are not delayed, because a lagging replica would cause extra
 // work, such as hints and repairs.
 type writeThrottle struct {
-	start       time.Time
+	start       time.Time    // when the database was opened
 	lastSample  atomic.Int64 // when the backlog was last sampled, as a time.Duration since start
 	delayPerKiB atomic.Int64 // current delay per KiB written, as a time.Duration
 	totalDelay  atomic.Int64 // sum of the delays of all writes, as a time.Duration

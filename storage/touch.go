@@ -13,9 +13,9 @@ import (
 var ErrNothingToTouch = errors.New(
 	"storage: cannot update the TTL: the item does not exist, or the specified versions have since changed")
 
-// updateTTL is the counterpart of createVersion for a write that changes only the TTL. It merges
-// the coordinator's read result into the item, and changes the expiration time of the live
-// versions. The caller must hold the latch and segments.mu.
+// updateTTL computes an item's new state for a write that changes only the TTL. It merges the
+// coordinator's read result into the item, and changes the expiration time of the live versions.
+// The caller must hold the latch and segments.mu.
 func (s *Store) updateTTL(clock *causal.Clock, it *itemUpdate, p PutRequest) (PutResult, error) {
 	state := s.mergeReadState(it, p)
 	if n := len(state.Versions); n > causal.MaxVersions {

@@ -22,7 +22,7 @@ type TransferLog struct {
 // ring.Epoch.Origin). This node may also have owned the range before that epoch.
 type Transfer struct {
 	First, Last uint64
-	Group       int
+	Group       int // replication group, from 1 to 255
 	OriginEpoch uint64
 }
 
@@ -47,7 +47,7 @@ type CompletedTransfer struct {
 // merged items, but is never ahead of them.
 type TransferProgress struct {
 	Transfer
-	Source NodeID
+	Source NodeID // the node from which the items are streamed
 	// Epoch is the epoch in which streaming from this source began.
 	Epoch uint64
 	// LowWatermark is the source's low watermark when streaming began. GCThreshold is this node's
@@ -71,8 +71,8 @@ const (
 	maxRangeKeySize = 8 + 2*MaxPartitionKeyBytes + 2 + 2*MaxSortKeyBytes + 2
 )
 
-// transferKey encodes 'v', kind, replication group, origin, and the first and last token. Progress
-// records append the source's node ID.
+// transferKey encodes 'v', kind, replication group, origin epoch, and the first and last token.
+// Progress records append the source's node ID.
 func transferKey(kind byte, m Transfer) []byte {
 	key := binary.BigEndian.AppendUint64([]byte{transferPrefix, kind, byte(m.Group)}, m.OriginEpoch)
 	key = binary.BigEndian.AppendUint64(key, m.First)

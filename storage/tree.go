@@ -53,9 +53,10 @@ func ItemHash(key []byte, digest causal.Digest) merkle.Hash { return merkle.Hash
 // leafID identifies a Merkle leaf.
 type leafID struct {
 	bucket uint64
-	leaf   uint16
+	leaf   uint16 // leaf number: the high LeafBits bits of its items' tokens
 }
 
+// stripe returns the index of the lock stripe that guards the leaf and its items.
 func (k leafID) stripe() int { return stripeIndex(uint64(k.leaf) << (64 - LeafBits)) }
 
 // dbKey returns the leaf's database key: 't', bucket, leaf.
@@ -83,7 +84,7 @@ const (
 // latch; the shard locks protect concurrent readers.
 type leafIndex struct {
 	shards    [numLeafShards]leafShard
-	occupancy leafOccupancy
+	occupancy leafOccupancy // counts nonempty leaves, so that queries can skip empty ranges
 	// numItems is the approximate number of items in all buckets.
 	numItems atomic.Int64
 }
@@ -117,8 +118,9 @@ func (t *leafIndex) get(k leafID) Leaf {
 	return sh.leaves[k.bucket][uint32(k.leaf)]
 }
 
-// sumLeavesInto adds a bucket's Merkle leaf first+i to dst[i], for each index i of dst. The leaves
-// must be in one block of leavesPerBlock leaves.
+// sumLeavesInto adds len(dst) consecutive Merkle leaves of a bucket to the running sums in dst:
+// leaf number first+i is added to dst[i]. It locks only one shard, so the range must not cross a
+// multiple of leavesPerBlock.
 func (t *leafIndex) sumLeavesInto(dst []Leaf, bucket uint64, first int) {
 	sh := t.shard(leafID{bucket, uint16(first)})
 	sh.mu.RLock()
@@ -154,6 +156,7 @@ func (t *leafIndex) set(k leafID, l Leaf) {
 	}
 }
 
+// drop removes a bucket's Merkle leaves and their scheduled tombstone purges from memory.
 func (t *leafIndex) drop(bucket uint64) {
 	for i := range t.shards {
 		sh := &t.shards[i]
@@ -486,7 +489,8 @@ func (mt *MerkleTrees) recount(ctx context.Context, r LeafRange, throttle func(i
 }
 
 // subtractItems reads the items of r from a snapshot, and subtracts each item's contribution from
-// its Merkle leaf's entry in drift.
+// its Merkle leaf's entry in drift. The map initially holds the stored leaves, so a nonzero
+// remainder is the amount by which a leaf is wrong.
 func (mt *MerkleTrees) subtractItems(
 	ctx context.Context, from *pebble.Snapshot, r LeafRange, drift map[leafID]Leaf, throttle func(int) error,
 ) (found RecountStats, err error) {
@@ -514,8 +518,8 @@ func (mt *MerkleTrees) correctLeaf(ctx context.Context, k leafID, drift Leaf) er
 		return err
 	}
 	defer mt.engine.stripes.unlock(k.stripe())
-	// Schedule tombstone GC for the leaf. Open does that only for nonempty leaves, so it skipped
-	// this one if the leaf was wrongly empty.
+	// Schedule tombstone GC for the leaf. Open schedules only nonempty leaves. If this leaf was
+	// wrongly empty at that time, its tombstones would otherwise be missed.
 	mt.engine.merkleLeaves.schedulePurge(k, 1)
 	b := mt.engine.newBatch()
 	b.addLeafDelta(k, Leaf{}.minus(drift))
@@ -523,8 +527,9 @@ func (mt *MerkleTrees) correctLeaf(ctx context.Context, k leafID, drift Leaf) er
 	return err
 }
 
-// leavesCoverAllItems reports whether every item is counted in a Merkle leaf. Quarantined items are
-// not.
+// leavesCoverAllItems reports whether every item is counted in a Merkle leaf. The result is false
+// if the leaves need a recount, or if any item is quarantined, because leaves exclude quarantined
+// items.
 func (mt *MerkleTrees) leavesCoverAllItems() (bool, error) {
 	if mt.needsRecount.Load() {
 		return false, nil

@@ -49,6 +49,9 @@ const lowSpaceGarbageRatio = .02
 // rewritePause is the backoff after a failed rewrite. Pebble would retry in a tight loop.
 const rewritePause = time.Minute
 
+// currentPolicy returns the blob file policy that Pebble should apply now. The policy reclaims
+// space sooner on a nearly full disk, and disables blob file rewrites for a while after one has
+// failed.
 func (s *valueSeparation) currentPolicy() pebble.ValueSeparationPolicy {
 	p := s.policy
 	if s.space != nil && s.space.nearlyFull() {

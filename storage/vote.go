@@ -82,6 +82,8 @@ func (v *VoteRequest) validate() error {
 	return errors.New("storage: invalid Paxos request: the ballot or the operation is missing")
 }
 
+// vote applies a Paxos query, prepare or accept message to an item. It returns the answer and the
+// commit that must be durable before the answer is sent. The caller must hold the item's latch.
 func (acc *Acceptor) vote(v *VoteRequest, stripe int) (a register.Answer[causal.State], c *commit, err error) {
 	if err := acc.engine.upgradeFormatForLinearizable(); err != nil {
 		return a, nil, err
@@ -138,8 +140,8 @@ func (acc *Acceptor) loadRegister(it *itemUpdate) (register.Register[causal.Stat
 }
 
 // storeRegister writes the changes that a vote made to r. If there are none, it still returns a
-// commit that finishes once the earlier writes to the item's stripe are durable. from is the ID of
-// the coordinating process.
+// commit that finishes once the earlier writes to the item's stripe are durable. The argument from
+// is the ID of the coordinating process.
 func (acc *Acceptor) storeRegister(it *itemUpdate, r *register.Register[causal.State], from uint64) (*commit, error) {
 	it.promise.ballot = r.Promised
 	admit := acc.engine.space.admit
@@ -179,8 +181,9 @@ func (acc *Acceptor) isUnvotedAfterMerge(it *itemUpdate, m *MergeRequest) (unvot
 		return false, err
 	}
 	next := register.Register[causal.State]{Accepted: stateBallot(it.new.state), Value: it.new.state}
-	// If the merge lowered the accepted ballot, it dropped the local version, which another replica
-	// has already garbage-collected. Clear the register's accepted value, but keep its promise.
+	// A merge lowers the accepted ballot only by dropping the local version. That happens if
+	// another replica has already garbage-collected the version. Clear the register's accepted
+	// value, but keep its promise.
 	if next.Accepted.Compare(r.Accepted) < 0 {
 		r = register.Register[causal.State]{Promised: r.Promised}
 	}

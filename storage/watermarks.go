@@ -27,9 +27,9 @@ type Watermarks struct {
 	// GCThreshold is the tombstone GC threshold. Tombstones and causal history up to this time may
 	// have been purged, so an older write may have been deleted or overwritten without a trace.
 	//
-	// If Rebuilding is set or the threshold exceeds LowWatermark, only other replicas have purged
-	// that far. The threshold then keeps this replica from accepting old, possibly deleted versions
-	// from peers that are unaware of the purge.
+	// If Rebuilding is set or the threshold exceeds LowWatermark, the threshold describes purges on
+	// other replicas, not on this one. A peer that is unaware of those purges may still send old,
+	// deleted versions. The threshold keeps this replica from accepting them.
 	GCThreshold causal.HLC
 	// Rebuilding is set if the replica may have lost writes of any age. It is then excluded from
 	// quorums.
@@ -153,11 +153,11 @@ func (ws *WatermarkStore) Set(ctx context.Context, bits int, changed []Watermark
 	return nil
 }
 
-// closeTimestampAfterRebuild raises the closed timestamp to the current time if an entry in changed
-// ends the rebuild of a partition. A node that lost data may also have lost Paxos promises. Ballots
-// are timestamps, so rejecting all ballots up to now honors those promises. The current time is
-// high enough, because anti-entropy with the other owners has advanced the clock past all such
-// ballots.
+// closeTimestampAfterRebuild raises the closed timestamp to the current time if any of the changed
+// watermarks ends the rebuild of a partition. A node that lost data may also have lost Paxos
+// promises. Ballots are timestamps, so rejecting all ballots up to now honors those promises. The
+// current time is high enough, because anti-entropy with the other owners has advanced the clock
+// past all such ballots.
 func (ws *WatermarkStore) closeTimestampAfterRebuild(
 	ctx context.Context, old *watermarkTable, changed []Watermarks,
 ) error {
@@ -263,10 +263,9 @@ func (ws *WatermarkStore) CloseTimestamp(ctx context.Context, h causal.HLC) erro
 	return ws.engine.raiseMonotonic(ctx, &ws.durableClosedTimestamp, uint64(h))
 }
 
-// isLateWrite reports whether a write with the timestamp writeTime must be rejected as too old. A
-// write is too old if writeTime is at or below limit (see writeCutoff). However, it is accepted if
-// the local state already has it. The write is the version or TTL update in incoming that carries
-// writeTime.
+// isLateWrite reports whether a replicated write must be rejected as too old. The write is the
+// version or TTL update in the incoming state whose timestamp is writeTime. It is too old if
+// writeTime <= limit (see writeCutoff), unless the local state already contains the write.
 func isLateWrite(limit, writeTime causal.HLC, incoming, local causal.State) bool {
 	if writeTime == 0 || writeTime > limit {
 		return false
@@ -280,8 +279,8 @@ func isLateWrite(limit, writeTime causal.HLC, incoming, local causal.State) bool
 	return false
 }
 
-// writeCutoff returns the timestamp at or below which a new write is rejected. from is the ID of
-// the process that sent the write.
+// writeCutoff returns the timestamp at or below which a new write is rejected. The argument from is
+// the ID of the process that sent the write.
 func (ws *WatermarkStore) writeCutoff(group int, token, from uint64) causal.HLC {
 	return max(ws.ClosedTimestamp(), ws.engine.segments.archiveCutoff(from), ws.For(group, token).GCThreshold)
 }

@@ -29,9 +29,11 @@ func (f yieldingFS) ReuseForWrite(oldname, newname string, c vfs.DiskWriteCatego
 // Unwrap returns the underlying file system.
 func (f yieldingFS) Unwrap() vfs.FS { return f.FS }
 
+// yieldingFile is a file whose reads and data syncs let other goroutines run during the wait for
+// the disk.
 type yieldingFile struct {
 	vfs.File
-	raw syscall.RawConn
+	raw syscall.RawConn // gives access to the file descriptor
 }
 
 // newYieldingFile wraps the result of opening a file. A file that has no file descriptor is
