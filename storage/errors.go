@@ -145,7 +145,7 @@ func (e *CorruptRecordError) Unwrap() error { return e.Err }
 
 // KeySizeError indicates that a key component or a name is missing or too long.
 type KeySizeError struct {
-	Part     string // what has the invalid length, such as "sort key"
+	Part     string // name of the invalid component, such as "sort key"
 	Size     int    // actual length in bytes
 	Min, Max int    // allowed lengths, inclusive
 }
