@@ -101,8 +101,8 @@ func newArchiver(o *Options, conn *archiveConn, u *Uploader, peers *peerReports,
 	}
 }
 
-// stateKey is the storage metadata key of the archiving state that survives restarts.
-const stateKey = "node/archive"
+// archiverStateKey is the storage metadata key of the archiving state that survives restarts.
+const archiverStateKey = "node/archive"
 
 // Start begins recording changes if backups are enabled. The node must call it at startup, before
 // any write that has to be archived.
@@ -201,7 +201,7 @@ func archiveStartTime(snap *metadata.Snapshot, id ring.NodeID) causal.HLC {
 
 // loadState returns the state that saveState persisted, or nil if there is none.
 func (a *Archiver) loadState() (*pb.ArchiveMemory, error) {
-	b, err := a.o.Store.Meta(stateKey)
+	b, err := a.o.Store.Meta(archiverStateKey)
 	if err != nil || b == nil {
 		return nil, err
 	}
@@ -235,7 +235,7 @@ func (a *Archiver) saveState(complete bool, write func(string, []byte) error) er
 	if err != nil {
 		return err
 	}
-	return write(stateKey, b)
+	return write(archiverStateKey, b)
 }
 
 // saveStateIfDirty saves the archiving state if needsStateSave is set. That happens when this node
@@ -267,8 +267,8 @@ func (a *Archiver) stopArchiving(ctx context.Context) error {
 	a.mu.Unlock()
 	a.o.Store.SegmentLog().SetArchivedUpTo(storage.NoArchive, nil)
 	a.o.Purger.TriggerPurge()
-	return errors.Join(a.o.Store.SegmentLog().Disable(ctx), a.o.Store.SetMeta(stateKey, nil),
-		a.o.Store.SetMeta(fullBackupsKey, nil),
+	return errors.Join(a.o.Store.SegmentLog().Disable(ctx), a.o.Store.SetMeta(archiverStateKey, nil),
+		a.o.Store.SetMeta(fullBackupRecordsKey, nil),
 		a.o.FS.RemoveAll(a.o.FS.PathJoin(a.o.Config.Dir, "spool")))
 }
 

@@ -69,10 +69,10 @@ type checkCache struct {
 	doneCh     chan struct{} // nil unless a caller waits; closed when the next check ends
 }
 
-// reusable reports whether the cached result r can replace a new archive check. The result
+// isReusable reports whether the cached result r can replace a new archive check. The result
 // must be recent enough under policy p, and its backup state must equal the subject argument. r may
 // be nil.
-func (r *checkResult) reusable(p checkReusePolicy, subject checkedBackupState, now time.Time) bool {
+func (r *checkResult) isReusable(p checkReusePolicy, subject checkedBackupState, now time.Time) bool {
 	return r != nil && r.backupState == subject &&
 		now.Sub(r.finishedAt) < max(p.minAge, time.Duration(r.numRequests)*p.perRequest)
 }
@@ -91,7 +91,7 @@ func (mon *Monitor) Check(ctx context.Context) *pb.ArchiveCheck {
 	subject, c := mon.currentBackupState(), &mon.checkCache
 	for range 2 { // a check that was already running may predate the current backup state
 		c.mu.Lock()
-		if c.lastResult.reusable(onDemandReusePolicy, subject, mon.o.Now()) {
+		if c.lastResult.isReusable(onDemandReusePolicy, subject, mon.o.Now()) {
 			defer c.mu.Unlock()
 			return c.lastResult.ArchiveCheck
 		}
@@ -125,7 +125,7 @@ func (mon *Monitor) checkLoop(ctx context.Context) {
 	for c := &mon.checkCache; workers.SleepOrWake(ctx, time.Minute, mon.checkCh); {
 		subject := mon.currentBackupState()
 		c.mu.Lock()
-		requested, fresh := c.doneCh != nil, c.lastResult.reusable(backgroundReusePolicy, subject, mon.o.Now())
+		requested, fresh := c.doneCh != nil, c.lastResult.isReusable(backgroundReusePolicy, subject, mon.o.Now())
 		c.mu.Unlock()
 		if !requested && (fresh || !subject.archiving.On || !mon.o.Members.IsFirstLiveMember()) {
 			continue

@@ -64,12 +64,12 @@ func (a *Archiver) checkArchivedOrPromptUpload(at causal.HLC) bool {
 	return false
 }
 
-// metadataFrontierLoop prompts a log upload after each change to the cluster metadata, so
+// uploadOnMetadataChangeLoop prompts a log upload after each change to the cluster metadata, so
 // that the change soon becomes restorable. This also covers users and permissions, because
 // archiving a new copy of them changes the metadata. An idle cluster uploads only once a minute, so
 // without this loop a restore to the latest time would lack the last changes to buckets and
 // permissions.
-func (a *Archiver) metadataFrontierLoop(ctx context.Context) {
+func (a *Archiver) uploadOnMetadataChangeLoop(ctx context.Context) {
 	seen := a.o.State.Fingerprint()
 	var pending causal.HLC // end of the second of the last change; 0 once that time is restorable
 	for workers.Sleep(ctx, time.Second) {

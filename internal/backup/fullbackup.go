@@ -26,8 +26,8 @@ import (
 )
 
 const (
-	// fullBackupsKey is the storage metadata key of this node's backupRecords.
-	fullBackupsKey = "node/bases"
+	// fullBackupRecordsKey is the storage metadata key of this node's backupRecords.
+	fullBackupRecordsKey = "node/bases"
 	// fullBackupPollInterval is how often a node checks which full backups are due.
 	fullBackupPollInterval = 10 * time.Second
 	// fullBackupRetryDelay is the delay before retrying a partition that could not be copied, for
@@ -217,7 +217,7 @@ func (f *fullBackupRunner) backUpRestoredBucket(
 		}
 	}
 	writers, ctx := errgroup.WithContext(ctx)
-	for part := range slices.Chunk(partitions, max(1, (len(partitions)+restoreWriters-1)/restoreWriters)) {
+	for part := range slices.Chunk(partitions, max(1, (len(partitions)+numRestoreWriters-1)/numRestoreWriters)) {
 		writers.Go(func() error { return f.backUpRestoredPartitions(ctx, snap, b, part) })
 	}
 	return writers.Wait()
@@ -252,7 +252,7 @@ func (f *fullBackupRunner) backUpRestoredPartitions(
 func (f *fullBackupRunner) upload(
 	ctx context.Context, number uint64, buckets []uint64, fill func(*fullBackupWriter) error,
 ) (end causal.HLC, err error) {
-	if err := f.uploader.checkRoutable(ctx); err != nil {
+	if err := f.uploader.checkCanUpload(ctx); err != nil {
 		return 0, err
 	}
 	// If the node crashes and leaves this temporary file behind, spool.Open deletes it.
@@ -368,13 +368,13 @@ func (e *partitionError) Unwrap() error { return e.err }
 // loadRecords reads from local storage when this node last backed up each partition.
 func (f *fullBackupRunner) loadRecords() (backupRecords, error) {
 	records := make(backupRecords)
-	b, err := f.o.Store.Meta(fullBackupsKey)
+	b, err := f.o.Store.Meta(fullBackupRecordsKey)
 	if err != nil {
 		return nil, err
 	}
 	var m pb.ArchiveBases
 	if err := proto.Unmarshal(b, &m); err != nil {
-		return nil, fmt.Errorf("failed to decode metadata record %s: %w", fullBackupsKey, err)
+		return nil, fmt.Errorf("failed to decode metadata record %s: %w", fullBackupRecordsKey, err)
 	}
 	for _, base := range m.GetBases() {
 		p := antientropy.GroupPartition{Group: int(base.GetN()), Partition: int(base.GetPartition())}
@@ -396,5 +396,5 @@ func (f *fullBackupRunner) saveRecords(records backupRecords) error {
 	if err != nil {
 		return err
 	}
-	return f.o.Store.SetMetaNoSync(fullBackupsKey, b)
+	return f.o.Store.SetMetaNoSync(fullBackupRecordsKey, b)
 }

@@ -19,9 +19,9 @@ type requestHedger struct {
 	self ring.NodeID
 	// stallTimeout is how long all attempts may make no progress before another one starts.
 	stallTimeout time.Duration
-	// overdueAfter, if not zero, is the delay after which a second attempt starts even if the first
+	// hedgeDelay, if not zero, is the delay after which a second attempt starts even if the first
 	// has not stalled.
-	overdueAfter time.Duration
+	hedgeDelay time.Duration
 }
 
 // hedgedUpload is an upload that requestHedger can attempt on several routes at once.
@@ -78,8 +78,8 @@ func (h requestHedger) run(ctx context.Context, upload hedgedUpload) (result hed
 	timer := time.NewTimer(h.stallTimeout)
 	defer timer.Stop()
 	var overdue <-chan time.Time
-	if h.overdueAfter > 0 {
-		overdue = time.After(h.overdueAfter)
+	if h.hedgeDelay > 0 {
+		overdue = time.After(h.hedgeDelay)
 	}
 	for startNext(); len(running) > 0; timer.Reset(h.stallTimeout) {
 		select {

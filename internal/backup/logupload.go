@@ -123,7 +123,7 @@ func (a *Archiver) nextBatch(skipIdle bool) *logBatch {
 		a.uploadedHeadersAreStale(frontier)
 	idle := idleUploadInterval
 	if a.problems[problemViaProxy] != nil { // detect soon when direct uploads work again
-		idle = probeInterval
+		idle = directRetryInterval
 	}
 	if len(b.files) == 0 && len(b.takeovers) == 0 && !advancesFrontier &&
 		(skipIdle || a.o.Now().Sub(a.lastUploadTime) < idle) {

@@ -87,15 +87,15 @@ func (ds *Drills) RecoveryObjectives(ctx context.Context) ([]*pb.RecoveryWish, *
 	ctx, cancel := context.WithTimeout(ctx, drillRefreshTimeout)
 	defer cancel()
 	ds.refresh(ctx, drillCacheTTL)
-	objectives, last := ds.objectives(snap), ds.lastDrills()
+	objectives, last := ds.objectives(snap), ds.cachedRestoreDrills()
 	if len(last) == 0 {
 		return objectives, nil
 	}
 	return objectives, last[0].Drill
 }
 
-// lastDrills returns the cached reports of restore drills, newest first.
-func (ds *Drills) lastDrills() []namedDrill {
+// cachedRestoreDrills returns the cached reports of restore drills, newest first.
+func (ds *Drills) cachedRestoreDrills() []namedDrill {
 	ds.cache.mu.Lock()
 	defer ds.cache.mu.Unlock()
 	return ds.cache.restoreDrills
@@ -103,13 +103,13 @@ func (ds *Drills) lastDrills() []namedDrill {
 
 // objectives returns the RPO, RTO and estimated restore time of each bucket that has an objective.
 func (ds *Drills) objectives(snap *metadata.Snapshot) (out []*pb.RecoveryWish) {
-	last := ds.lastDrills()
+	last := ds.cachedRestoreDrills()
 	for _, b := range snap.Buckets() {
 		if b.RPO == 0 && b.RTO == 0 {
 			continue
 		}
 		w := &pb.RecoveryWish{Bucket: b.Name, RpoMs: b.RPO.Milliseconds(), RtoMs: b.RTO.Milliseconds()}
-		if r := drillFor(last, b.Name); r != nil {
+		if r := drillForRestoreEstimate(last, b.Name); r != nil {
 			took := time.Duration(r.GetTookMs()) * time.Millisecond
 			size := ds.estimateBucketBytes(snap, b)
 			w.RestoreMs = archive.EstimateRestoreTime(took, r.GetBytes(), size).Milliseconds()
@@ -119,10 +119,10 @@ func (ds *Drills) objectives(snap *metadata.Snapshot) (out []*pb.RecoveryWish) {
 	return out
 }
 
-// drillFor picks the drill from which to estimate a bucket's restore time. It
+// drillForRestoreEstimate picks the drill from which to estimate a bucket's restore time. It
 // prefers the latest drill that restored this bucket, and falls back to the latest that restored
 // any bucket. It returns nil if there is none. The given drills must be sorted newest first.
-func drillFor(last []namedDrill, bucket string) (found *pb.RestoreDrill) {
+func drillForRestoreEstimate(last []namedDrill, bucket string) (found *pb.RestoreDrill) {
 	for _, d := range last {
 		switch r := d.GetRestore(); {
 		case r.GetBytes() == 0 && len(d.GetProblems()) > 0, r == nil: // the drill did not finish

@@ -58,9 +58,9 @@ func (pl *Planner) Plan(ctx context.Context, req *pb.RestoreBucketRequest) (*Pla
 		})
 }
 
-// maxLiveLag is used to guess whether an archived cluster is still running. The cluster
+// maxRunningClusterLag is used to guess whether an archived cluster is still running. The cluster
 // counts as running if its latest restorable time is less than this long ago.
-const maxLiveLag = 2 * idleUploadInterval
+const maxRunningClusterLag = 2 * idleUploadInterval
 
 // planWithHistory reads a cluster's archive, and passes the History and the name of the cluster's
 // folder to the plan callback. If the callback finds data missing, it is called a second time. The
@@ -85,7 +85,7 @@ func planWithHistory[T any](
 		}
 		out, err = plan(h, folder)
 		if archive.BoundaryBefore(time.UnixMilli(max(atMs, 1000))) > h.Frontier &&
-			boundaryAge(pl.o.Clock, h.Frontier) < maxLiveLag {
+			boundaryAge(pl.o.Clock, h.Frontier) < maxRunningClusterLag {
 			tooEarly, err = err, nil
 		}
 		return out, err

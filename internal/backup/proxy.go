@@ -117,7 +117,7 @@ func (u *Uploader) UploadObject(ctx context.Context, from ring.NodeID, req *pb.U
 		return err
 	}
 	var healthy bool
-	u.routing.update(func() { healthy = u.routing.directUploadHealthy })
+	u.routing.withLock(func() { healthy = u.routing.directUploadHealthy })
 	if !healthy {
 		return rpcerr.NotReady("node %s cannot upload to the archive either", u.o.Config.Name)
 	}

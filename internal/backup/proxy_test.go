@@ -87,7 +87,7 @@ func TestHedge(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				start, upload := time.Now(), &scriptedUpload{script: test.routes}
 				got := requestHedger{self: ring.NodeID{0}, stallTimeout: 2 * s,
-					overdueAfter: test.overdue}.run(t.Context(), upload)
+					hedgeDelay: test.overdue}.run(t.Context(), upload)
 				attempts := int(upload.attempts.Load())
 				if got.winningRoute[0] != test.winner || !errors.Is(got.err, test.err) ||
 					!errors.Is(got.directErr, test.directErr) ||

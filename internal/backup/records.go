@@ -14,7 +14,7 @@ import (
 	pb "github.com/starling-db/starling/proto/starling/v1"
 )
 
-// recordBucket returns the bucket of transaction records, if the metadata lists it.
+// transactionRecordBucket returns the bucket of transaction records, if the metadata lists it.
 //
 // The result deliberately leaves Linearizable unset. With that flag, a reader searches the log
 // after the restore time for rejected Paxos proposals. A transaction's outcome would then depend on
@@ -23,7 +23,7 @@ import (
 // A commit that was proposed but not yet decided therefore counts as committed. The transaction is
 // still restored atomically: a commit is proposed only when all locks are held, and no lock is
 // released before a state with a higher ballot aborts the attempt.
-func recordBucket(t *metadata.Archived) (history.Bucket, bool) {
+func transactionRecordBucket(t *metadata.Archived) (history.Bucket, bool) {
 	b := t.BucketsAt(causal.MaxHLC)[metadata.TransactionBucket]
 	return history.Bucket{ID: b.GetId(), Created: causal.HLC(b.GetCreatedHlc())}, b.GetInternal()
 }
@@ -49,7 +49,7 @@ func findRecordBucket(ctx context.Context, cut *history.Cut) (b history.Bucket, 
 		}
 		// A node behind a network partition may have archived outdated metadata that lacks the
 		// bucket. Keep trying older metadata objects, back to the restore time.
-		if b, found = recordBucket(t); found || n.At < cut.At() {
+		if b, found = transactionRecordBucket(t); found || n.At < cut.At() {
 			break
 		}
 	}

@@ -41,11 +41,11 @@ type restorer struct {
 
 const (
 	restorePollInterval = time.Second
-	// restoreStepInterval replaces restorePollInterval as the polling delay while any bucket is
+	// activeRestorePollInterval replaces restorePollInterval as the polling delay while any bucket is
 	// being restored.
-	restoreStepInterval = 100 * time.Millisecond
-	// restoreWriters is the number of concurrent writers in a restore.
-	restoreWriters = 2
+	activeRestorePollInterval = 100 * time.Millisecond
+	// numRestoreWriters is the number of concurrent writers in a restore.
+	numRestoreWriters = 2
 	// maxMergeBytes and maxMergeItems limit the size of a write batch.
 	maxMergeBytes, maxMergeItems = 4 << 20, 8192
 	// idleBatchFactor multiplies the batch limits while there is no client traffic. Large batches
@@ -60,7 +60,7 @@ func (rs *restorer) run(ctx context.Context) {
 	for pause := restorePollInterval; workers.Sleep(ctx, pause); {
 		buckets := rs.o.State.Snapshot().RestoringBuckets()
 		if pause = restorePollInterval; len(buckets) > 0 {
-			pause = restoreStepInterval
+			pause = activeRestorePollInterval
 		}
 		rs.restores.reconcile(buckets)
 		for _, b := range buckets {
@@ -70,7 +70,7 @@ func (rs *restorer) run(ctx context.Context) {
 				rs.restores.progress(b).retryAt.After(rs.o.Now()) {
 				continue
 			}
-			err := rs.step(ctx, snap, current)
+			err := rs.runNextPhase(ctx, snap, current)
 			if errors.Is(err, errRestoreAborted) || errors.Is(err, metadata.ErrRestoreCanceling) {
 				continue
 			}
@@ -82,10 +82,10 @@ func (rs *restorer) run(ctx context.Context) {
 	}
 }
 
-// step runs the next phase of a bucket's restore, if it is ready. The phases are: write
+// runNextPhase runs the next phase of a bucket's restore, if it is ready. The phases are: write
 // this node's items, verify and back up the replicas, and open the bucket to clients. It does
 // nothing during a rebalance, which changes owners.
-func (rs *restorer) step(ctx context.Context, snap *metadata.Snapshot, b *metadata.Bucket) error {
+func (rs *restorer) runNextPhase(ctx context.Context, snap *metadata.Snapshot, b *metadata.Bucket) error {
 	if snap.Epoch.Joint() {
 		return nil
 	}
@@ -247,9 +247,9 @@ func (rs *restorer) sortAndWriteCut(
 	if err != nil {
 		return nil, err
 	}
-	w := &bucketWriter{rs: rs, snap: snap, b: b}
+	w := &bucketWriter{restorer: rs, snap: snap, bucket: b}
 	w.writers, w.ctx = errgroup.WithContext(ctx)
-	w.writers.SetLimit(restoreWriters)
+	w.writers.SetLimit(numRestoreWriters)
 	err = sorter.Each(w.ctx, w.mergeState, w.add)
 	if err == nil {
 		err = w.flush()
@@ -260,10 +260,10 @@ func (rs *restorer) sortAndWriteCut(
 
 // bucketWriter writes restored items in key order.
 type bucketWriter struct {
-	rs   *restorer
-	ctx  context.Context
-	snap *metadata.Snapshot // cluster metadata whose ring determines which items this node owns
-	b    *metadata.Bucket   // the destination bucket
+	restorer *restorer
+	ctx      context.Context
+	snap     *metadata.Snapshot // cluster metadata whose ring determines which items this node owns
+	bucket   *metadata.Bucket   // the destination bucket
 	// writers commits batches while the next items are read.
 	writers     *errgroup.Group
 	stateMerger history.Merger         // merges the archived states of the current item
@@ -273,30 +273,30 @@ type bucketWriter struct {
 
 // mergeState merges one encoded archived state into the current item.
 func (w *bucketWriter) mergeState(b []byte) error {
-	return w.stateMerger.AddEncoded(w.b.Policy, b)
+	return w.stateMerger.AddEncoded(w.bucket.Policy, b)
 }
 
 // add appends the current item to the write batch, and flushes the batch if it is full.
 func (w *bucketWriter) add(key []byte) error {
-	s := restoredState(WithoutLock(w.stateMerger.Take()), key, causal.HLC(w.b.Restore.GetAtHlc()), w.b)
+	s := restoredState(WithoutLock(w.stateMerger.Take()), key, causal.HLC(w.bucket.Restore.GetAtHlc()), w.bucket)
 	if len(s.Versions) == 0 {
 		return nil
 	}
-	k, err := storage.DecodeRangeKey(w.b.ID, bytes.Clone(key))
+	k, err := storage.DecodeRangeKey(w.bucket.ID, bytes.Clone(key))
 	if err != nil {
 		return err
 	}
 	// A restored version may be older than the replica's watermarks. The merge would then assume
 	// that the replica had seen and deleted the version, and would drop it. Raising the incoming
 	// state's low watermark (Floor) to the replica's watermarks prevents that.
-	claim := w.rs.o.Store.WatermarksFor(w.b.Group, k.Token)
+	claim := w.restorer.o.Store.WatermarksFor(w.bucket.Group, k.Token)
 	s.Floor = max(claim.LowWatermark, claim.GCThreshold)
 	w.merges = append(w.merges, storage.MergeRequest{
-		Key: k, Policy: w.b.Policy, State: s, Group: w.b.Group, Background: true, Sync: true,
+		Key: k, Policy: w.bucket.Policy, State: s, Group: w.bucket.Group, Background: true, Sync: true,
 		Epoch: w.snap.Epoch.Number,
 	})
 	factor := 1
-	if !w.rs.throttle.hasForegroundTraffic() {
+	if !w.restorer.throttle.hasForegroundTraffic() {
 		factor = idleBatchFactor
 	}
 	if w.batchBytes += len(key) + s.Size(); w.batchBytes < factor*maxMergeBytes &&
@@ -312,18 +312,18 @@ var errRestoreAborted = errors.New("the restore was canceled, or the ring has ch
 // flush starts committing the current batch in the background. It returns errRestoreAborted if the
 // bucket is no longer being restored or the ring has changed.
 func (w *bucketWriter) flush() error {
-	if current, ok := w.rs.o.State.Snapshot().BucketByID(w.b.ID); !ok || current.Restore == nil ||
-		bucketRestoreID(current) != bucketRestoreID(w.b) || w.rs.o.State.Snapshot().Epoch != w.snap.Epoch {
+	if current, ok := w.restorer.o.State.Snapshot().BucketByID(w.bucket.ID); !ok || current.Restore == nil ||
+		bucketRestoreID(current) != bucketRestoreID(w.bucket) || w.restorer.o.State.Snapshot().Epoch != w.snap.Epoch {
 		return errRestoreAborted
 	}
 	merges, size := w.merges, w.batchBytes
 	w.merges, w.batchBytes = nil, 0
 	w.writers.Go(func() error {
-		errs, commit := w.rs.o.Store.StartBulkMerge(w.ctx, merges)
-		if err := errors.Join(errors.Join(errs...), commit.Wait(w.ctx), w.rs.throttle.wait(w.ctx, size)); err != nil {
+		errs, commit := w.restorer.o.Store.StartBulkMerge(w.ctx, merges)
+		if err := errors.Join(errors.Join(errs...), commit.Wait(w.ctx), w.restorer.throttle.wait(w.ctx, size)); err != nil {
 			return err
 		}
-		w.rs.restores.updateProgress(w.b, func(r *restoreState) { r.numItemsWritten += uint64(len(merges)) })
+		w.restorer.restores.updateProgress(w.bucket, func(r *restoreState) { r.numItemsWritten += uint64(len(merges)) })
 		return nil
 	})
 	return nil
@@ -361,16 +361,16 @@ func restoredState(s causal.State, key []byte, at causal.HLC, b *metadata.Bucket
 	if b.Policy == causal.AddWins {
 		// In an add-wins bucket, the order of the dots decides which value is visible. The new dots
 		// are hashes, so reassign them to preserve the versions' order.
-		sortDotsOnly(out)
+		reassignDotsInOrder(out)
 	}
 	slices.SortFunc(out, func(a, b causal.Version) int { return a.Dot.Compare(b.Dot) })
 	return causal.State{Versions: out}
 }
 
-// sortDotsOnly redistributes the versions' dots so that the first version gets the lowest
+// reassignDotsInOrder redistributes the versions' dots so that the first version gets the lowest
 // dot, the second version the next, and so on. All other fields stay in place. Sorting the versions
 // by dot afterwards therefore keeps their current order.
-func sortDotsOnly(versions []causal.Version) {
+func reassignDotsInOrder(versions []causal.Version) {
 	dots := make([]causal.Dot, len(versions))
 	for i := range versions {
 		dots[i] = versions[i].Dot

@@ -59,7 +59,7 @@ func describeLaterWrites(ctx context.Context, cut *history.Cut) ([]string, error
 func (p *Plan) warnAboutTransactions(versions []*metadata.Archived) {
 	p.mayHaveTransactions = p.Bucket.GetConflict() == pb.ConflictPolicy_CONFLICT_POLICY_LINEAR &&
 		slices.ContainsFunc(versions, func(t *metadata.Archived) bool {
-			b, found := recordBucket(t)
+			b, found := transactionRecordBucket(t)
 			return found && b.Created <= p.At
 		})
 	if len(p.Restore.GetPrefix()) > 0 {

@@ -55,7 +55,7 @@ func (s *Service) Run(ctx context.Context) {
 	defer running.Wait()
 	a := s.Archiver
 	for _, loop := range []func(context.Context){
-		a.uploadLoop, a.packLoop, a.reportLoop, a.metadataFrontierLoop,
+		a.uploadLoop, a.packLoop, a.reportLoop, a.uploadOnMetadataChangeLoop,
 		s.fullBackups.run, s.restorer.run, s.Drills.run, s.Monitor.checkLoop, s.accessCopier.run,
 	} {
 		running.Go(func() { loop(ctx) })

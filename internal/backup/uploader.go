@@ -35,14 +35,14 @@ const (
 	minLogStallTimeout = 2 * time.Second
 	maxLogStallTimeout = 30 * time.Second
 	bulkStallTimeout   = time.Minute
-	// logOverdueAfter is how long the upload of a log object may take, even with progress, before a
+	// logHedgeDelay is how long the upload of a log object may take, even with progress, before a
 	// parallel attempt starts through another node. If that does not speed up the upload, the
 	// archive is probably slow for all nodes, and this time limit is suspended for
-	// overdueCooldown.
-	logOverdueAfter = 4 * time.Second
-	overdueCooldown = 30 * time.Second
-	// probeInterval is how often a node that uploads through peers retries a direct upload.
-	probeInterval = 10 * time.Second
+	// logHedgeCooldown.
+	logHedgeDelay    = 4 * time.Second
+	logHedgeCooldown = 30 * time.Second
+	// directRetryInterval is how often a node that uploads through peers retries a direct upload.
+	directRetryInterval = 10 * time.Second
 	// maxProxies is how many peers one upload tries as proxies before it backs off.
 	maxProxies = 3
 	// readAheadBytes is the size of the reads from an object's blocks.
@@ -98,7 +98,7 @@ type uploadRouting struct {
 	// was still running.
 	directStalledAt time.Time
 	// hedgeIneffectiveAt is when hedging last failed to help: an upload took longer than
-	// logOverdueAfter even though a parallel attempt through another node was allowed.
+	// logHedgeDelay even though a parallel attempt through another node was allowed.
 	hedgeIneffectiveAt time.Time
 	// lastProxy is the peer that this node last asked to upload on its behalf. The next upload
 	// prefers the same peer. skipLastProxy is set until that peer succeeds, and makes the next
@@ -107,8 +107,8 @@ type uploadRouting struct {
 	skipLastProxy bool
 }
 
-// update calls change while holding r.mu.
-func (r *uploadRouting) update(change func()) {
+// withLock calls change while holding r.mu.
+func (r *uploadRouting) withLock(change func()) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	change()
@@ -128,16 +128,16 @@ func (r *uploadRouting) stallTimeout() time.Duration {
 func (u *Uploader) putLog(ctx context.Context, o plaintextObject) hedgeResult {
 	r := &u.routing
 	h := requestHedger{stallTimeout: r.stallTimeout()}
-	r.update(func() {
-		if u.o.Now().Sub(r.hedgeIneffectiveAt) >= overdueCooldown {
-			h.overdueAfter = logOverdueAfter
+	r.withLock(func() {
+		if u.o.Now().Sub(r.hedgeIneffectiveAt) >= logHedgeCooldown {
+			h.hedgeDelay = logHedgeDelay
 		}
 	})
-	result := u.putHedged(ctx, objectUpload{u: u, object: o, isLog: true}, h)
+	result := u.putHedged(ctx, objectUpload{uploader: u, object: o, isLog: true}, h)
 	direct := result.err == nil && result.winningRoute == u.o.Self
-	r.update(func() {
+	r.withLock(func() {
 		r.directUploadHealthy, r.latency = direct, cmp.Or(result.duration, r.latency)
-		if h.overdueAfter > 0 && result.duration > h.overdueAfter {
+		if h.hedgeDelay > 0 && result.duration > h.hedgeDelay {
 			r.hedgeIneffectiveAt = u.o.Now()
 		}
 		switch {
@@ -153,7 +153,7 @@ func (u *Uploader) putLog(ctx context.Context, o plaintextObject) hedgeResult {
 // put uploads an object directly or through a proxy. It tries the next route when an attempt fails
 // or when no attempt has made progress for the given stall timeout.
 func (u *Uploader) put(ctx context.Context, o plaintextObject, stall time.Duration) error {
-	return u.putHedged(ctx, objectUpload{u: u, object: o}, requestHedger{stallTimeout: stall}).err
+	return u.putHedged(ctx, objectUpload{uploader: u, object: o}, requestHedger{stallTimeout: stall}).err
 }
 
 // putHedged uploads an object directly or through a peer, and reports which node succeeded and how
@@ -173,34 +173,34 @@ func (u *Uploader) putHedged(ctx context.Context, upload objectUpload, h request
 		u.conn.countFailure(result.directErr)
 	}
 	if result.err == nil && result.winningRoute != u.o.Self {
-		u.routing.update(func() { u.routing.lastProxy, u.routing.skipLastProxy = result.winningRoute, false })
+		u.routing.withLock(func() { u.routing.lastProxy, u.routing.skipLastProxy = result.winningRoute, false })
 	}
 	return result
 }
 
 // objectUpload implements hedgedUpload for one object.
 type objectUpload struct {
-	u      *Uploader
-	object plaintextObject
-	isLog  bool // the object is a log object; if it stalls, this node stops uploading for peers
+	uploader *Uploader
+	object   plaintextObject
+	isLog    bool // the object is a log object; if it stalls, this node stops uploading for peers
 }
 
-func (up objectUpload) routes() []ring.NodeID { return up.u.routes() }
+func (up objectUpload) routes() []ring.NodeID { return up.uploader.routes() }
 
 func (up objectUpload) attempt(ctx context.Context, via ring.NodeID, progressed chan struct{}) error {
-	u, o := up.u, up.object
+	u, o := up.uploader, up.object
 	o.blocks = progressReader{o.blocks, progressed}
 	if via == u.o.Self {
 		return u.putDirect(ctx, o)
 	}
-	u.routing.update(func() { u.routing.lastProxy, u.routing.skipLastProxy = via, true })
+	u.routing.withLock(func() { u.routing.lastProxy, u.routing.skipLastProxy = via, true })
 	return u.putVia(ctx, via, o)
 }
 
 // onStall stops this node from uploading for its peers if its own log upload has stalled.
 func (up objectUpload) onStall() {
-	if r := &up.u.routing; up.isLog {
-		r.update(func() { r.directUploadHealthy = false })
+	if r := &up.uploader.routing; up.isLog {
+		r.withLock(func() { r.directUploadHealthy = false })
 	}
 }
 
@@ -217,7 +217,7 @@ func (u *Uploader) routes() []ring.NodeID {
 	if found && r.skipLastProxy {
 		at++
 	}
-	return orderRoutes(u.o.Self, candidates, at, u.o.Now().Sub(r.directStalledAt) < probeInterval)
+	return orderRoutes(u.o.Self, candidates, at, u.o.Now().Sub(r.directStalledAt) < directRetryInterval)
 }
 
 // orderRoutes returns the nodes through which to try an upload: self and up to maxProxies
@@ -246,8 +246,8 @@ func (u *Uploader) proxies() (ids []ring.NodeID) {
 	return ids
 }
 
-// checkRoutable returns an error if this node has neither a proxy nor access to the archive.
-func (u *Uploader) checkRoutable(ctx context.Context) error {
+// checkCanUpload returns an error if this node has neither a proxy nor access to the archive.
+func (u *Uploader) checkCanUpload(ctx context.Context) error {
 	if len(u.proxies()) > 0 {
 		return nil
 	}

@@ -69,7 +69,7 @@ func (w *Watch) addDepartedSources(snap *metadata.Snapshot) {
 			}
 			w.departureEpochs[id] = d.Epoch
 			if w.sources[id] == nil && mayHaveWrittenAfter(snap.History, d, w.checkpoint) {
-				w.sources[id] = &watchSource{since: w.checkpoint}
+				w.sources[id] = &watchSource{emittedUntil: w.checkpoint}
 			}
 		}
 	}
@@ -109,7 +109,7 @@ func (w *Watch) Poll(ctx context.Context) error {
 	members := make(map[ring.NodeID]bool)
 	for _, id := range snap.DataHolders() {
 		if members[id] = true; w.sources[id] == nil {
-			w.sources[id] = &watchSource{since: w.checkpoint}
+			w.sources[id] = &watchSource{emittedUntil: w.checkpoint}
 		}
 	}
 	var incomplete atomic.Bool
@@ -119,7 +119,7 @@ func (w *Watch) Poll(ctx context.Context) error {
 		readers.Go(func() error {
 			complete, err := w.read(ctx, id, s, members[id])
 			if complete {
-				s.since, s.drained = max(s.since, frontier), !members[id]
+				s.emittedUntil, s.drained = max(s.emittedUntil, frontier), !members[id]
 			} else {
 				incomplete.Store(true)
 			}

@@ -31,8 +31,8 @@ const (
 
 // watchSource is the read position and health of one node in a change feed.
 type watchSource struct {
-	since causal.HLC        // all changes up to this time have been emitted
-	next  *pb.SpoolPosition // the next position to read in the node's spool
+	emittedUntil causal.HLC        // all changes up to this time have been emitted
+	next         *pb.SpoolPosition // the next position to read in the node's spool
 	// spoolHasGap is set if the node deleted log segments from its disk before the watch read them.
 	spoolHasGap bool
 	// silentSince is when the node stopped responding, or zero if it answered the last request.
@@ -122,7 +122,7 @@ func (w *Watch) fallBackToArchive(ctx context.Context, id ring.NodeID, s *watchS
 func (w *Watch) readSpool(ctx context.Context, id ring.NodeID, s *watchSource) error {
 	for end := uint64(0); ; {
 		reply, err := w.requestChanges(ctx, id, &pb.ReadChanges{
-			BucketId: w.bucket, Prefix: w.prefix, Since: uint64(s.since), Next: s.next,
+			BucketId: w.bucket, Prefix: w.prefix, Since: uint64(s.emittedUntil), Next: s.next,
 		})
 		if err != nil {
 			return err
@@ -175,7 +175,7 @@ func (w *Watch) emitItems(ctx context.Context, items []*pb.RangeItem) error {
 // readArchive emits a node's changes from the archive.
 func (w *Watch) readArchive(ctx context.Context, id ring.NodeID, s *watchSource) error {
 	snap := w.feed.o.State.Snapshot()
-	if err := checkRetained(snap.Archiving, s.since, w.feed.o.Now()); err != nil {
+	if err := checkRetained(snap.Archiving, s.emittedUntil, w.feed.o.Now()); err != nil {
 		return err
 	}
 	st, key, err := w.feed.conn.open(ctx)
@@ -189,7 +189,7 @@ func (w *Watch) readArchive(ctx context.Context, id ring.NodeID, s *watchSource)
 		page, size = nil, 0
 		return err
 	}
-	err = history.ForEachChange(ctx, st.Sub(ClusterFolder(snap.ClusterID)), key, id, w.bucket, s.since,
+	err = history.ForEachChange(ctx, st.Sub(ClusterFolder(snap.ClusterID)), key, id, w.bucket, s.emittedUntil,
 		func(i archive.Item) error {
 			if !w.matches(i) {
 				return nil

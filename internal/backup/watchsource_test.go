@@ -89,8 +89,8 @@ func TestWatchEndsWhenASourceKeepsFailing(t *testing.T) {
 				reply := &pb.ReadChangesReply{Next: &pb.SpoolPosition{Block: uint32(calls)}, End: 1, More: true}
 				return &pb.PeerReply{Body: &pb.PeerReply_ReadChanges{ReadChanges: reply}}, nil
 			})
-			s := &watchSource{since: archive.BoundaryBefore(start)}
-			w := feed.Watch(1, nil, s.since, nil)
+			s := &watchSource{emittedUntil: archive.BoundaryBefore(start)}
+			w := feed.Watch(1, nil, s.emittedUntil, nil)
 			var err error
 			for ; err == nil && now.Sub(start) < 2*time.Minute; now = now.Add(time.Second) {
 				var whole bool
@@ -118,7 +118,7 @@ func TestWatchFollowsItsOwnNodeInTheArchive(t *testing.T) {
 	feed := serviceWithoutArchive(t, &now).Feed // it has no spool either
 	read := archive.BoundaryBefore(now.Add(-time.Minute))
 	feed.archiver.ledger.archivedUntil = archive.BoundaryBefore(now)
-	s := &watchSource{since: read, silentSince: now.Add(-silenceTimeout), archivedAtLastRead: &read}
+	s := &watchSource{emittedUntil: read, silentSince: now.Add(-silenceTimeout), archivedAtLastRead: &read}
 	if whole, _ := feed.Watch(1, nil, read, nil).read(t.Context(), feed.o.Self, s, true); whole {
 		t.Error("the source counts as read, although its newer changes were not")
 	}

@@ -67,7 +67,7 @@ func (pl *Planner) OpenUndoWindow(ctx context.Context, b *metadata.Bucket, from,
 	readCtx, cancel := context.WithCancel(context.Background())
 	stop := context.AfterFunc(ctx, cancel)
 	w := &UndoWindow{From: from, To: to, cancel: cancel}
-	err := pl.findCuts(readCtx, w, b, archiving.LogStart)
+	err := pl.planWindowCuts(readCtx, w, b, archiving.LogStart)
 	if !stop() {
 		err = ctx.Err()
 	}
@@ -78,9 +78,9 @@ func (pl *Planner) OpenUndoWindow(ctx context.Context, b *metadata.Bucket, from,
 	return w, nil
 }
 
-// findCuts waits for the undo's period to be archived, and then sets the archived views of
+// planWindowCuts waits for the undo's period to be archived, and then sets the archived views of
 // the bucket in w (Start, End and so on). archiveStart is when backups were enabled.
-func (pl *Planner) findCuts(ctx context.Context, w *UndoWindow, b *metadata.Bucket, archiveStart causal.HLC) error {
+func (pl *Planner) planWindowCuts(ctx context.Context, w *UndoWindow, b *metadata.Bucket, archiveStart causal.HLC) error {
 	end := boundaryAfter(w.To.Millis())
 	awaited := end
 	if b.Policy == causal.LastWriteWins || b.Policy == causal.AddWins {

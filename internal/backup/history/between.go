@@ -18,7 +18,7 @@ func (h *History) PlanLogOnlyCut(_ context.Context, b Bucket, from, to causal.HL
 		return nil, fmt.Errorf("%s has not been archived yet: %w", archive.FormatBoundary(to), ErrNotRestorable)
 	}
 	none := &backupSet{watermarkByLeaf: slices.Repeat([]causal.HLC{from}, archive.NumLeaves)}
-	c := &Cut{h: h, bucket: b, at: to, backups: none, minBackupWatermark: from, logOnly: true}
+	c := &Cut{history: h, bucket: b, at: to, backups: none, minBackupWatermark: from, logOnly: true}
 	if err := c.checkComplete(); err != nil {
 		return nil, err
 	}

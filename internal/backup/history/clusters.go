@@ -28,7 +28,7 @@ func ListClusterFolders(ctx context.Context, s *store.Store) (folders []string, 
 	if len(folders) > 0 || s.Versions == nil {
 		return folders, nil
 	}
-	return hiddenClusters(ctx, s)
+	return clusterFoldersFromVersions(ctx, s)
 }
 
 // nextFolder returns the folder of the first object after a name, or "" if there is none.
@@ -41,9 +41,9 @@ func nextFolder(ctx context.Context, s *store.Store, after string) (string, erro
 	return "", nil
 }
 
-// hiddenClusters finds cluster folders by listing all object versions in a versioned
+// clusterFoldersFromVersions finds cluster folders by listing all object versions in a versioned
 // store, including those of deleted objects.
-func hiddenClusters(ctx context.Context, s *store.Store) (folders []string, err error) {
+func clusterFoldersFromVersions(ctx context.Context, s *store.Store) (folders []string, err error) {
 	for v, err := range s.Versions.List(ctx, "") {
 		if cannotListVersions(err) {
 			break

@@ -85,7 +85,7 @@ func (h *History) planCut(ctx context.Context, b Bucket, at, logStart causal.HLC
 	if !h.evidence.hasMetadata() {
 		b.successorCheckEnd = at
 	}
-	c := &Cut{h: h, bucket: b, at: at, logStart: logStart, allowGaps: partial}
+	c := &Cut{history: h, bucket: b, at: at, logStart: logStart, allowGaps: partial}
 	var err error
 	if c.backups, err = h.chooseFullBackups(ctx, b, at); err != nil {
 		return nil, err
@@ -102,10 +102,10 @@ func (h *History) planCut(ctx context.Context, b Bucket, at, logStart causal.HLC
 // End returns the end time of the newest log object of any node. Other nodes may not have archived
 // that far, so the result can be later than the latest restorable time, h.Frontier.
 func (h *History) End() causal.HLC {
-	if len(h.processEnds) == 0 {
+	if len(h.processEndTimes) == 0 {
 		return 0
 	}
-	return h.processEnds[len(h.processEnds)-1]
+	return h.processEndTimes[len(h.processEndTimes)-1]
 }
 
 // checkComplete returns an *IncompleteError if the archive lacks parts that this snapshot needs. It
@@ -131,7 +131,7 @@ func (c *Cut) ReportGap(description string) ([]Gap, error) {
 // MissingParts returns the gaps in the archive that affect this snapshot. ForEachItem reads more
 // log headers, so it can reveal further gaps.
 func (c *Cut) MissingParts() (out []Gap) {
-	h, replayFrom := c.h, max(c.minBackupWatermark, c.logStart)
+	h, replayFrom := c.history, max(c.minBackupWatermark, c.logStart)
 	if c.lacksFullBackup {
 		out = append(out, Gap{Description: noFullBackupDescription, Span: archive.AllTime[0]})
 	}
@@ -182,7 +182,7 @@ func (d *damageList) recordIfDamaged(err error) error {
 // log headers that were just read can reveal new gaps.
 func (c *Cut) finishRead() error {
 	for _, damaged := range c.damage.errs {
-		if n, _ := archive.ParseName(damaged.Name); c.h.damaged[n] == nil ||
+		if n, _ := archive.ParseName(damaged.Name); c.history.damaged[n] == nil ||
 			!c.allowGaps && n.Kind == archive.KindFullBackup {
 			return damaged
 		}
@@ -202,9 +202,9 @@ func (c *Cut) ReadWithFallback(ctx context.Context, read func(*Cut) error) (*Cut
 		if !isDamaged(err) {
 			return c, err
 		}
-		h := *c.h
+		h := *c.history
 		h.sampledHeaders, h.damaged = maps.Clone(h.sampledHeaders), maps.Clone(h.damaged)
-		if h.markDamaged(c.damage.errs); len(h.damaged) == len(c.h.damaged) {
+		if h.markDamaged(c.damage.errs); len(h.damaged) == len(c.history.damaged) {
 			return c, err
 		}
 		if err := h.sampleHeaders(ctx); err != nil {
@@ -246,7 +246,7 @@ func (h *History) Damaged() (out []*archive.DamagedError) {
 // Damaged returns the damaged objects that were found while c was planned and read.
 func (c *Cut) Damaged() (out []error) {
 	out = slices.Clone(c.backups.damageErrs)
-	for _, damaged := range c.h.Damaged() {
+	for _, damaged := range c.history.Damaged() {
 		if !slices.Contains(out, error(damaged)) {
 			out = append(out, damaged)
 		}

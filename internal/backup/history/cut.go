@@ -44,8 +44,8 @@ type Bucket struct {
 // Cut is a consistent snapshot of one bucket at a segment boundary. It is a plan of the full
 // backups and log objects to read; ForEachItem reads them.
 type Cut struct {
-	h      *History
-	bucket Bucket
+	history *History
+	bucket  Bucket
 	// at is the time of the snapshot.
 	at      causal.HLC
 	backups *backupSet // full backups from which the restore starts
@@ -81,12 +81,12 @@ func (h *History) PlanCut(ctx context.Context, b Bucket, at, logStart causal.HLC
 func (c *Cut) At() causal.HLC { return c.at }
 
 // History returns the view of the archive that c reads.
-func (c *Cut) History() *History { return c.h }
+func (c *Cut) History() *History { return c.history }
 
 // ForBucket plans a snapshot of another bucket at the same time as c. If c tolerates gaps (see
 // PlanPartialCut), the result does too.
 func (c *Cut) ForBucket(ctx context.Context, b Bucket) (*Cut, error) {
-	return c.h.planCut(ctx, b, c.at, c.logStart, c.allowGaps)
+	return c.history.planCut(ctx, b, c.at, c.logStart, c.allowGaps)
 }
 
 // MayHaveLaterTransaction reports whether the items from ForEachItem may include a transaction's
@@ -118,7 +118,7 @@ func (c *Cut) ForEachItem(ctx context.Context, visit func(key []byte, s causal.S
 
 // read passes the states in the full backups to visitBackup, and the states in the log to visitLog.
 func (c *Cut) read(ctx context.Context, visitBackup, visitLog func(key []byte, s causal.State) error) error {
-	h, b, at, backups := c.h, c.bucket, c.at, c.backups
+	h, b, at, backups := c.history, c.bucket, c.at, c.backups
 	group, ctx := errgroup.WithContext(ctx)
 	group.SetLimit(maxConcurrentReads)
 	for i, p := range backups.ranges {
@@ -148,7 +148,7 @@ func (c *Cut) read(ctx context.Context, visitBackup, visitLog func(key []byte, s
 // snapshot time, and changes that the item's full backup already includes.
 func (c *Cut) readLogObject(ctx context.Context, n archive.Name, visit func([]byte, causal.State) error) error {
 	b, at, watermarks := c.bucket, c.at, c.backups.watermarkByLeaf
-	log, o, err := c.h.openLog(ctx, n)
+	log, o, err := c.history.openLog(ctx, n)
 	if err != nil {
 		return err
 	}

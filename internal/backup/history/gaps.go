@@ -163,7 +163,7 @@ func (h *History) Gaps() []Gap {
 	}
 	for node, reports := range h.evidence.archivedTimes {
 		if h.findNodeLog(node) == nil {
-			span := archive.Span{From: h.joinedAfter(node), End: slices.Max(slices.Collect(maps.Keys(reports)))}
+			span := archive.Span{From: h.joinTimeLowerBound(node), End: slices.Max(slices.Collect(maps.Keys(reports)))}
 			gaps = append(gaps,
 				Gap{Description: fmt.Sprintf("log/%x: the node's entire log is missing", node), Span: span})
 		}
@@ -253,7 +253,7 @@ func (h *History) peerReportGaps(l *nodeLog) (out []Gap) {
 	if l.names[l.processes[0].first].FirstNumber() == 1 && h.maxReportedTimeWithin(l.node, 0, l.start()) > 0 {
 		out = append(out, Gap{
 			Description: fmt.Sprintf("log/%x: the oldest log segments are missing", l.node),
-			Span:        archive.Span{From: h.joinedAfter(l.node), End: l.start()},
+			Span:        archive.Span{From: h.joinTimeLowerBound(l.node), End: l.start()},
 		})
 	}
 	if reported := h.maxReportedTimeBeyond(l); reported > 0 {
@@ -314,12 +314,12 @@ func (h *History) completeUntil(l *nodeLog, i int) causal.HLC {
 		return l.names[i].End
 	}
 	if i = h.lastReadable(l, i); i < 0 {
-		return h.joinedAfter(l.node)
+		return h.joinTimeLowerBound(l.node)
 	}
 	header := h.sampledHeaders[l.names[i]]
 	until := min(header.ArchivedUntil, l.names[i].End)
-	if j, _ := slices.BinarySearch(h.processEnds, header.Frontier); j < len(h.processEnds) {
-		until = min(until, h.processEnds[j])
+	if j, _ := slices.BinarySearch(h.processEndTimes, header.Frontier); j < len(h.processEndTimes) {
+		until = min(until, h.processEndTimes[j])
 	}
 	for _, m := range header.Members {
 		if peer := h.findNodeLog(m.Node); peer == nil || peer.end() < header.Frontier {
@@ -332,9 +332,9 @@ func (h *History) completeUntil(l *nodeLog, i int) causal.HLC {
 // joinPropagationDelay is how long it may take until all log headers list a new member.
 const joinPropagationDelay = 5 * time.Second
 
-// joinedAfter returns a lower bound on the time at which a node joined the cluster, judging by the
+// joinTimeLowerBound returns a lower bound on the time at which a node joined the cluster, judging by the
 // member lists in the log headers read so far.
-func (h *History) joinedAfter(node [16]byte) (after causal.HLC) {
+func (h *History) joinTimeLowerBound(node [16]byte) (after causal.HLC) {
 	firstListed := causal.MaxHLC
 	for n, header := range h.sampledHeaders {
 		if n.Node == node || header.HasMember(node) {

@@ -33,9 +33,9 @@ type History struct {
 	metadata         []archive.MetadataName // cluster metadata objects, oldest first
 	completeLogSpans archive.Spans          // time ranges whose log is complete
 
-	nodeLogs    []nodeLog    // the log objects in logs, grouped by node
-	processEnds []causal.HLC // end time of each server process's log, in ascending order
-	downtimes   []downtime   // periods before restarts in which a node seems to have uploaded nothing
+	nodeLogs        []nodeLog    // the log objects in logs, grouped by node
+	processEndTimes []causal.HLC // end time of each server process's log, in ascending order
+	downtimes       []downtime   // periods before restarts in which a node seems to have uploaded nothing
 	// sampledHeaders holds the log headers that were read to check the archive for gaps. Each
 	// header's Segments list is cut down to its first entries (see openingSegments).
 	sampledHeaders map[archive.Name]*archive.LogHeader
@@ -44,9 +44,9 @@ type History struct {
 	// damaged holds the read error of each object that is corrupt, or is a log object that was
 	// deleted after the archive was listed.
 	damaged map[archive.Name]error
-	// lateObjects holds the log objects that the first listing of the archive missed because
+	// logsAfterListing holds the log objects that the first listing of the archive missed because
 	// they were written later. See relistLaggingLogs.
-	lateObjects map[archive.Name]bool
+	logsAfterListing map[archive.Name]bool
 	// coverageGaps is normally empty. If an object that records which parts of the log are complete
 	// is damaged (see archive.CoveragePrefix), no part of the log can be trusted. coverageGaps then
 	// holds one gap that spans all time.

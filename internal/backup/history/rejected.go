@@ -31,15 +31,15 @@ const rejectionLookahead = causal.RetryWindow + 5*time.Second
 // rejectionFilter removes from a Cut the Paxos proposals that were rejected after the Cut's time.
 type rejectionFilter struct {
 	mu    sync.Mutex
-	items map[string]*contestedItem // items that have rejected writes, keyed by archive.Item.Key
+	items map[string]*itemRejections // items that have rejected writes, keyed by archive.Item.Key
 }
 
-// contestedItem tracks a linearizable item that has writes which were requested before the restore
+// itemRejections tracks a linearizable item that has writes which were requested before the restore
 // time, but which the later log lists as rejected.
-type contestedItem struct {
-	// refusedBallots maps the request ID of each rejected write to the highest Paxos ballot of an
+type itemRejections struct {
+	// rejectionBallots maps the request ID of each rejected write to the highest Paxos ballot of an
 	// item state that lists the write as rejected.
-	refusedBallots map[causal.RequestID]causal.Ballot
+	rejectionBallots map[causal.RequestID]causal.Ballot
 	// firstRejectingState is the item's oldest state after the restore time that lists one of these
 	// writes as rejected.
 	firstRejectingState causal.State
@@ -68,11 +68,11 @@ func (h *History) LookaheadGaps(at causal.HLC) []Gap {
 // skips objects that were pruned. It records damaged objects, so that ReadWithFallback replaces a
 // damaged merged log object by the log objects that were merged into it.
 func (c *Cut) findRejections(ctx context.Context) (*rejectionFilter, error) {
-	r := &rejectionFilter{items: make(map[string]*contestedItem)}
+	r := &rejectionFilter{items: make(map[string]*itemRejections)}
 	horizon := lookaheadEnd(c.at)
 	group, ctx := errgroup.WithContext(ctx)
 	group.SetLimit(maxConcurrentReads)
-	for _, n := range c.h.logs {
+	for _, n := range c.history.logs {
 		if n.End <= c.at || n.From >= horizon {
 			continue
 		}
@@ -90,7 +90,7 @@ func (c *Cut) findRejections(ctx context.Context) (*rejectionFilter, error) {
 // readRejections adds to r the rejected writes that the log object n records. It reads only the
 // segments that overlap the time range (c.at, horizon].
 func (c *Cut) readRejections(ctx context.Context, n archive.Name, horizon causal.HLC, r *rejectionFilter) error {
-	log, o, err := c.h.openLog(ctx, n)
+	log, o, err := c.history.openLog(ctx, n)
 	if err != nil {
 		return err
 	}
@@ -129,11 +129,11 @@ func (r *rejectionFilter) add(key []byte, s causal.State, at causal.HLC) {
 		}
 		item := r.items[string(key)]
 		if item == nil {
-			item = &contestedItem{refusedBallots: make(map[causal.RequestID]causal.Ballot), firstRejectingState: s}
+			item = &itemRejections{rejectionBallots: make(map[causal.RequestID]causal.Ballot), firstRejectingState: s}
 			r.items[string(key)] = item
 		}
-		if s.Ballot().Compare(item.refusedBallots[id]) > 0 {
-			item.refusedBallots[id] = s.Ballot()
+		if s.Ballot().Compare(item.rejectionBallots[id]) > 0 {
+			item.rejectionBallots[id] = s.Ballot()
 		}
 		if s.Ballot().Compare(item.firstRejectingState.Ballot()) < 0 {
 			item.firstRejectingState = s
@@ -158,10 +158,10 @@ func (r *rejectionFilter) filter(
 // recordAndCheckRejected reports whether s contains a rejected write, and accordingly merges s into
 // item.newestRejected or item.newestSurviving. One proposal can apply several writes, so it also
 // checks the request IDs in the version's causal history.
-func (r *rejectionFilter) recordAndCheckRejected(item *contestedItem, s causal.State, inFullBackup bool) bool {
+func (r *rejectionFilter) recordAndCheckRejected(item *itemRejections, s causal.State, inFullBackup bool) bool {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	refused := func(id causal.RequestID) bool { return item.refusedBallots[id].Compare(s.Ballot()) > 0 }
+	refused := func(id causal.RequestID) bool { return item.rejectionBallots[id].Compare(s.Ballot()) > 0 }
 	if v := &s.Versions[0]; !refused(v.RequestID) && !slices.ContainsFunc(v.Past.Replaced(), refused) {
 		item.newestSurviving = causal.Merge(causal.Linear, item.newestSurviving, s)
 		return false
@@ -207,7 +207,7 @@ func (r *rejectionFilter) mayEmitLaterTransaction(at causal.HLC) bool {
 
 // lacksPredecessor reports whether the item's newest state at the restore time is a rejected
 // proposal, and the state before that proposal is missing from the snapshot.
-func (c *contestedItem) lacksPredecessor() bool {
+func (c *itemRejections) lacksPredecessor() bool {
 	if c.newestRejected.Ballot().Compare(c.newestSurviving.Ballot()) <= 0 {
 		return false
 	}
@@ -223,6 +223,6 @@ func (c *contestedItem) lacksPredecessor() bool {
 			// and the snapshot includes the commit, so the restore will apply it.
 			return false
 		}
-		return c.refusedBallots[id].IsZero() && id != survivor.RequestID && !survivor.Past.HasRequestID(id)
+		return c.rejectionBallots[id].IsZero() && id != survivor.RequestID && !survivor.Past.HasRequestID(id)
 	})
 }

@@ -56,7 +56,7 @@ func (h *History) ObserveHeader(n archive.Name, header archive.LogHeader) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	c.recordOverflows(n, header)
-	if h.lateObjects[n] {
+	if h.logsAfterListing[n] {
 		// This header is newer than the listing of the archive. It may refer to other unlisted
 		// objects, which would wrongly appear to be missing.
 		return
@@ -132,13 +132,13 @@ func (h *History) selectLogs() {
 	}
 	h.logs = append(h.logs, irreplaceablePacks(damagedPacks, h.logs)...)
 	slices.SortFunc(h.logs, CompareLogs)
-	h.nodeLogs, h.processEnds = splitLogs(h.logs), nil
+	h.nodeLogs, h.processEndTimes = splitLogs(h.logs), nil
 	for _, l := range h.nodeLogs {
 		for _, r := range l.processes {
-			h.processEnds = append(h.processEnds, l.names[r.last].End)
+			h.processEndTimes = append(h.processEndTimes, l.names[r.last].End)
 		}
 	}
-	slices.Sort(h.processEnds)
+	slices.Sort(h.processEndTimes)
 }
 
 // irreplaceablePacks returns the packs (merged log objects) for which at least one of the original,
@@ -283,46 +283,46 @@ func (h *History) findFrontier() {
 // relistLaggingLogs lists a node's log again if it ends earlier than its peers report. A listing is
 // not atomic, so a header can refer to an object that was written after its folder was listed.
 func (h *History) relistLaggingLogs(ctx context.Context) error {
-	if h.lateObjects != nil {
+	if h.logsAfterListing != nil {
 		return nil
 	}
-	h.lateObjects = make(map[archive.Name]bool)
+	h.logsAfterListing = make(map[archive.Name]bool)
 	for node := range h.evidence.archivedTimes {
 		l, folder := h.findNodeLog(node), fmt.Sprintf("%s/%x/", archive.KindLog, node)
 		if l == nil {
 			l = new(nodeLog)
 		} else if reported := h.maxReportedTimeBeyond(l); reported == 0 {
 			continue
-		} else if end, err := h.listLateObjects(ctx, l, folder, l.names[len(l.names)-1].String()); err != nil {
+		} else if end, err := h.listNewLogs(ctx, l, folder, l.names[len(l.names)-1].String()); err != nil {
 			return err
 		} else if end >= reported {
 			continue
 		}
 		// List the node's whole folder. The node may have restarted, and the new process's
 		// subfolder can sort before the last known object.
-		if _, err := h.listLateObjects(ctx, l, folder, ""); err != nil {
+		if _, err := h.listNewLogs(ctx, l, folder, ""); err != nil {
 			return err
 		}
 	}
-	if len(h.lateObjects) > 0 {
-		h.listedLogs = slices.AppendSeq(slices.Clip(h.listedLogs), maps.Keys(h.lateObjects))
+	if len(h.logsAfterListing) > 0 {
+		h.listedLogs = slices.AppendSeq(slices.Clip(h.listedLogs), maps.Keys(h.logsAfterListing))
 		slices.SortFunc(h.listedLogs, CompareLogs)
 		h.selectLogs()
 	}
 	return nil
 }
 
-// listLateObjects lists a node's folder again to find log objects that were written after the first
-// listing. It adds the objects that follow the end of l to h.lateObjects, and returns the end time
+// listNewLogs lists a node's folder again to find log objects that were written after the first
+// listing. It adds the objects that follow the end of l to h.logsAfterListing, and returns the end time
 // of the newest one.
-func (h *History) listLateObjects(ctx context.Context, l *nodeLog, folder, after string) (end causal.HLC, err error) {
+func (h *History) listNewLogs(ctx context.Context, l *nodeLog, folder, after string) (end causal.HLC, err error) {
 	for entry, err := range h.store.List(ctx, folder, after) {
 		if err != nil {
 			return 0, err
 		}
 		n, ok := archive.ParseName(entry.Name)
 		if ok && h.damaged[n] == nil && (len(l.names) == 0 || CompareLogs(n, l.names[len(l.names)-1]) > 0) {
-			h.lateObjects[n], end = true, max(end, n.End)
+			h.logsAfterListing[n], end = true, max(end, n.End)
 		}
 	}
 	return end, nil

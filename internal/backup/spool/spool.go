@@ -171,7 +171,7 @@ func (s *Spool) Write(segment archive.Segment, fill func(add func(archive.Item) 
 	s.writeMu.Lock()
 	defer s.writeMu.Unlock()
 	s.mu.Lock()
-	w := &writer{s: s, segment: segment, nextFileNumber: s.nextFileNumber,
+	w := &writer{spool: s, segment: segment, nextFileNumber: s.nextFileNumber,
 		remainingBytes: s.MaxPendingBytes - s.pendingBytes}
 	s.mu.Unlock()
 	if w.remainingBytes <= 0 {

@@ -12,7 +12,7 @@ import (
 // writer writes the files of one segment. All but the last have SegmentContinues set, so that Open
 // can detect and delete a segment that a crash left incomplete.
 type writer struct {
-	s              *Spool
+	spool          *Spool
 	segment        archive.Segment
 	nextFileNumber uint64 // number of the next file
 	// remainingBytes is the space left before the spool reaches MaxPendingBytes.
@@ -26,7 +26,7 @@ type writer struct {
 
 // add appends an item to the segment. It starts a new file if the current one is full.
 func (w *writer) add(i archive.Item) error {
-	if w.uncompressedBytes >= w.s.MaxFileBytes {
+	if w.uncompressedBytes >= w.spool.MaxFileBytes {
 		if err := w.finishFile(true); err != nil {
 			return err
 		}
@@ -35,7 +35,7 @@ func (w *writer) add(i archive.Item) error {
 		return err
 	}
 	w.uncompressedBytes += int64(len(i.Key) + len(i.State))
-	return w.s.packer.Add(i)
+	return w.spool.packer.Add(i)
 }
 
 // openFile creates the segment's next file under a temporary name, unless a file is already open.
@@ -43,13 +43,13 @@ func (w *writer) openFile() (err error) {
 	if w.file != nil {
 		return nil
 	}
-	w.tempPath = w.s.FS.PathJoin(w.s.Dir, fmt.Sprintf("%010d%s", w.nextFileNumber, tempSuffix))
-	if w.file, err = w.s.FS.Create(w.tempPath, vfs.WriteCategoryUnspecified); err != nil {
+	w.tempPath = w.spool.FS.PathJoin(w.spool.Dir, fmt.Sprintf("%010d%s", w.nextFileNumber, tempSuffix))
+	if w.file, err = w.spool.FS.Create(w.tempPath, vfs.WriteCategoryUnspecified); err != nil {
 		w.file = nil
 		return err
 	}
 	w.uncompressedBytes = 0
-	return w.s.packer.Begin(w.file)
+	return w.spool.packer.Begin(w.file)
 }
 
 // finishFile completes and syncs the current file. more is set if the segment continues in another
@@ -58,9 +58,9 @@ func (w *writer) finishFile(more bool) error {
 	if err := w.openFile(); err != nil { // an empty segment also gets a file
 		return err
 	}
-	err := w.s.packer.End()
-	f := File{Segment: w.segment, BlockSizes: w.s.packer.BlockSizes, SegmentContinues: more, number: w.nextFileNumber}
-	f.BlockCounts, f.blockContents = w.s.packer.BlockCounts, w.s.packer.Contents
+	err := w.spool.packer.End()
+	f := File{Segment: w.segment, BlockSizes: w.spool.packer.BlockSizes, SegmentContinues: more, number: w.nextFileNumber}
+	f.BlockCounts, f.blockContents = w.spool.packer.BlockCounts, w.spool.packer.Contents
 	for _, n := range f.BlockSizes {
 		f.Bytes += int64(n)
 	}
@@ -75,12 +75,12 @@ func (w *writer) finishFile(more bool) error {
 	if err != nil {
 		return err
 	}
-	if err := errors.Join(w.s.FS.Rename(w.tempPath, w.s.path(f)), w.s.syncDir(w.s.Dir)); err != nil {
+	if err := errors.Join(w.spool.FS.Rename(w.tempPath, w.spool.path(f)), w.spool.syncDir(w.spool.Dir)); err != nil {
 		return err
 	}
 	w.files, w.nextFileNumber = append(w.files, f), w.nextFileNumber+1
 	if w.remainingBytes -= f.Bytes; more && w.remainingBytes <= 0 {
-		return &FullError{w.s.MaxPendingBytes - w.remainingBytes, w.s.MaxPendingBytes}
+		return &FullError{w.spool.MaxPendingBytes - w.remainingBytes, w.spool.MaxPendingBytes}
 	}
 	return nil
 }
@@ -91,12 +91,12 @@ func (w *writer) abort() (err error) {
 		err = w.file.Close()
 	}
 	if w.tempPath != "" {
-		err = errors.Join(err, ignoreMissing(w.s.FS.Remove(w.tempPath)))
+		err = errors.Join(err, ignoreMissing(w.spool.FS.Remove(w.tempPath)))
 	}
 	// Delete the last file first. After a crash, the newest remaining file then has
 	// SegmentContinues set, so Open recognizes the segment as incomplete.
 	for i := len(w.files) - 1; i >= 0; i-- {
-		err = errors.Join(err, w.s.FS.Remove(w.s.path(w.files[i])))
+		err = errors.Join(err, w.spool.FS.Remove(w.spool.path(w.files[i])))
 	}
 	return err
 }

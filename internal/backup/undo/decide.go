@@ -100,16 +100,16 @@ func (r rules) decide(it *itemHistory, live causal.State, now causal.HLC) decisi
 	}
 	// Keep the order in an add-wins bucket, where the write order decides which value is visible.
 	if r.policy != causal.AddWins {
-		sortForWriting(want, live)
+		sortInRevertOrder(want, live)
 	}
 	return decision{outcome: outcomeWouldRevert, versions: want, fencingToken: fence}
 }
 
-// sortForWriting orders the versions that a revert will write back: first the values that the item
+// sortInRevertOrder orders the versions that a revert will write back: first the values that the item
 // still has, then other values, then tombstones. A revert writes the versions one by one, and its
 // first write replaces all current siblings. If the revert is interrupted, only the versions
 // written so far survive, so this order is the least likely to lose a value that the item has now.
-func sortForWriting(versions []causal.Version, live causal.State) {
+func sortInRevertOrder(versions []causal.Version, live causal.State) {
 	rank := func(v causal.Version) int {
 		switch {
 		case v.Tombstone:

@@ -30,9 +30,9 @@ const (
 	sourceAtStart
 	// sourceAtEnd is like sourceAtStart, for the snapshot at the end of the window.
 	sourceAtEnd
-	// sourceSinceEnd marks an item that was written after the window. The payload is the ID of
+	// sourceAfterWindow marks an item that was written after the window. The payload is the ID of
 	// the transaction attempt that wrote it, or the zero ID.
-	sourceSinceEnd
+	sourceAfterWindow
 	// sourceTransaction is like sourceInWindow, for a write that a transaction may have made.
 	sourceTransaction
 	numSources
@@ -129,7 +129,7 @@ func (c *collector) forEachHistory(ctx context.Context, visit func(key []byte, i
 	add := func(record []byte) (err error) {
 		from, payload := recordSource(record[0]), record[headerBytes:]
 		switch {
-		case from != sourceSinceEnd:
+		case from != sourceAfterWindow:
 			if len(payload) > 0 && binary.BigEndian.Uint32(record[1:]) == c.readAttempts[from] {
 				err = parts[from].AddEncoded(c.Bucket.Policy, payload)
 			}
@@ -146,7 +146,7 @@ func (c *collector) forEachHistory(ctx context.Context, visit func(key []byte, i
 			before: parts[sourceAtStart].Take(), after: parts[sourceAtEnd].Take(),
 			writtenInWindow: found[sourceInWindow] || found[sourceTransaction], transactional: found[sourceTransaction],
 		}
-		it.writtenAfterWindow = found[sourceSinceEnd] && !c.rules.committedInWindow(it, later)
+		it.writtenAfterWindow = found[sourceAfterWindow] && !c.rules.committedInWindow(it, later)
 		clear(found[:])
 		return visit(key, it)
 	})
@@ -211,7 +211,7 @@ func (c *collector) readArchive(ctx context.Context) error {
 	}
 	// Also read the log after the window. A later write may since have been deleted or expired, and
 	// then purged, so that the live item shows no trace of it.
-	return c.read(ctx, sourceSinceEnd, c.Window.AfterEnd, c.addIfWrittenAfterWindow)
+	return c.read(ctx, sourceAfterWindow, c.Window.AfterEnd, c.addIfWrittenAfterWindow)
 }
 
 // addState adds an archived state of an item to c.sorter. The source must be sourceAtStart or
@@ -242,5 +242,5 @@ func (c *collector) addIfWrittenAfterWindow(key []byte, item causal.ItemKey, s c
 		return nil
 	}
 	attempt := writingAttempt(s)
-	return c.sorter.Add(key, append(c.header(sourceSinceEnd), attempt[:]...))
+	return c.sorter.Add(key, append(c.header(sourceAfterWindow), attempt[:]...))
 }
