@@ -171,8 +171,8 @@ func checkDocument(d *pb.ClusterDocument, checked map[string]*pb.BucketEntry) er
 		if err := checkEntry(name, e); err != nil {
 			return err
 		}
-		// A bucket cannot be modified before it is created. The uncommitted entry that reserves a
-		// name during bucket creation has a modification time of zero, so it is rejected too.
+		// A bucket cannot be modified before it is created. This check deliberately rejects name
+		// reservations too, whose modification time is zero: a document holds only committed buckets.
 		if e.GetBucket().GetAlteredHlc() < e.GetBucket().GetCreatedHlc() {
 			return malformed("the modification time of bucket %q is earlier than its creation time", name)
 		}
