@@ -177,3 +177,18 @@ func TestCancelRestoreRequiresAdmin(t *testing.T) {
 		t.Error("a restore must require admin, and other tasks operate")
 	}
 }
+
+func TestConcurrentlyImportedPasswordsConverge(t *testing.T) {
+	var clock causal.HLC
+	imported := func(hash string) (state passwordState) {
+		old, m := newManager(t, 1, &clock, nil), newManager(t, 2, &clock, nil)
+		noError(t, old.SetPassword("ann", hash))
+		_, err := m.Import(BackupAt(clock, old.archivedCopy(t), ArchiveCopy{}), true)
+		noError(t, err)
+		return m.archivedCopy(t).doc.passwords["ann"]
+	}
+	a, b := imported("a"), imported("b")
+	if ab, ba := a.merge(b).hash.Reveal(), b.merge(a).hash.Reveal(); ab != "b" || ba != "b" {
+		t.Errorf("the replicas keep the hashes %q and %q, want b on both", ab, ba)
+	}
+}

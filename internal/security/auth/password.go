@@ -58,10 +58,19 @@ func (p passwordState) hasConflict() bool { return p.grantedAt != 0 && !p.active
 // merge returns the CRDT join of two states of the same user's password.
 func (p passwordState) merge(o passwordState) passwordState {
 	out := passwordState{p.hash, p.grantState.merge(o.grantState)}
-	if p.grantedAt == 0 || o.grantedAt != 0 && vectorGreater(o.revocationsSeenAtGrant, p.revocationsSeenAtGrant) {
+	if p.grantedAt == 0 || o.grantedAt != 0 && o.hashWinsOver(p) {
 		out.hash = o.hash
 	}
 	return out
+}
+
+// hashWinsOver reports whether a merge of p and o keeps p's hash. Passwords imported from different
+// backups have equal (empty) version vectors, so the hash breaks ties to make replicas converge.
+func (p passwordState) hashWinsOver(o passwordState) bool {
+	if maps.Equal(p.revocationsSeenAtGrant, o.revocationsSeenAtGrant) {
+		return p.hash.Reveal() > o.hash.Reveal()
+	}
+	return vectorGreater(p.revocationsSeenAtGrant, o.revocationsSeenAtGrant)
 }
 
 func mergePasswords(a, b map[string]passwordState) map[string]passwordState {
