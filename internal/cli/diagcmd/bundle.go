@@ -122,35 +122,37 @@ func (b *bundle) collect(
 	return numResponded, err
 }
 
-// fetchNodes queries the nodes with bounded concurrency and adds each node's pages to the bundle
-// when they are complete. It returns the number of nodes that responded.
+// fetchNodes queries the nodes with bounded concurrency and adds their pages to the bundle. It
+// returns the number of nodes that responded. It writes no page until it has the settings of all
+// nodes, because one node's log can contain a name that only another node's settings identify.
 func (b *bundle) fetchNodes(
 	ctx context.Context, httpClient *cmdenv.HTTPClient, nodes []client.NodeStatus,
 ) (numResponded int, err error) {
-	var mu sync.Mutex
+	pages, problems := make([]map[string][]byte, len(nodes)), make([][]string, len(nodes))
 	sem := make(chan struct{}, bundleConcurrency)
 	var wg sync.WaitGroup
-	for _, n := range nodes {
+	for i, n := range nodes {
 		sem <- struct{}{}
 		wg.Go(func() {
 			defer func() { <-sem }()
-			pages, problems := b.fetchNode(ctx, httpClient, n)
-			mu.Lock()
-			defer mu.Unlock()
-			b.omissions = append(b.omissions, problems...)
-			if len(pages) == 0 {
-				return
-			}
-			numResponded++
-			b.pseudonyms.addSettings(pages["node.json"])
-			for _, p := range b.pages() {
-				if text := pages[p.file]; len(text) > 0 {
-					err = errors.Join(err, b.addFile("nodes/"+nodeDirName(n)+"/"+p.file, text))
-				}
-			}
+			pages[i], problems[i] = b.fetchNode(ctx, httpClient, n)
 		})
 	}
 	wg.Wait()
+	for i := range nodes {
+		b.omissions = append(b.omissions, problems[i]...)
+		b.pseudonyms.addSettings(pages[i]["node.json"])
+	}
+	for i, n := range nodes {
+		if len(pages[i]) > 0 {
+			numResponded++
+		}
+		for _, p := range b.pages() {
+			if text := pages[i][p.file]; len(text) > 0 {
+				err = errors.Join(err, b.addFile("nodes/"+nodeDirName(n)+"/"+p.file, text))
+			}
+		}
+	}
 	return numResponded, err
 }
 
