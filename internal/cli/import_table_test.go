@@ -25,18 +25,24 @@ func startWithTables(t *testing.T, names ...string) cli {
 		Partition: []table.Attribute{{Name: "id", Type: attr.String}},
 		Sort:      []table.Attribute{{Name: "n", Type: attr.Number}},
 	}}
+	for _, name := range names {
+		c.createWithSchema(t, name, schema.Encode())
+	}
+	return c
+}
+
+// createWithSchema creates a linearizable bucket that has a schema.
+func (c cli) createWithSchema(t *testing.T, name, schema string) {
+	t.Helper()
 	admin, err := client.Open(t.Context(), c.cluster.Addrs(), client.DialWith(c.cluster.Dial))
 	if err != nil {
 		t.Fatal(err)
 	}
 	defer admin.Close()
-	for _, name := range names {
-		b := client.Bucket{Name: name, Conflict: client.ConflictLinear, Schema: schema.Encode()}
-		if _, _, err := admin.CreateBucket(t.Context(), b); err != nil {
-			t.Fatal(err)
-		}
+	b := client.Bucket{Name: name, Conflict: client.ConflictLinear, Schema: schema}
+	if _, _, err := admin.CreateBucket(t.Context(), b); err != nil {
+		t.Fatal(err)
 	}
-	return c
 }
 
 func tableItem(n string) string   { return fmt.Sprintf(`{"id":{"S":"a"},"n":{"N":%q}}`, n) }
@@ -150,5 +156,24 @@ func TestImportTableRejectsOtherInput(t *testing.T) {
 		if got := c.must(t, "export", "orders"); got != "" {
 			t.Errorf("rejected rows were stored: %s", got)
 		}
+	})
+}
+
+// If a table with an unreadable schema were treated as a plain bucket, commands would use keys and
+// values in the wrong encoding.
+func TestCommandsRejectUnreadableTableSchema(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c := cli{cluster: memcluster.Start(t, 1), stdin: `{"id":"a"}`}
+		c.createWithSchema(t, "newer", `{"Format":"dynamodb/2"}`)
+		c.createWithSchema(t, "extended", `{"Unknown":1,"Format":"dynamodb/1"}`)
+		for _, bucket := range []string{"newer", "extended"} {
+			for _, args := range [][]string{{"import", bucket, "-", "--partition-key", "id"}, {"get", "1", "--bucket", bucket}} {
+				if r := c.run(t, args...); r.code == cmdenv.ExitOK || !strings.Contains(r.stderr, "table schema") {
+					t.Errorf("%q: exit %d: %s", args, r.code, r.stderr)
+				}
+			}
+		}
+		c.createWithSchema(t, "plain", `{"Format":"other"}`)
+		c.must(t, "import", "plain", "-", "--partition-key", "id")
 	})
 }

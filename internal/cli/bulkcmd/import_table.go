@@ -29,6 +29,9 @@ func (f *importFlags) detectDynamoDBTable() error {
 	err := client.ErrUnknownBucket
 	if f.targetBucket != nil {
 		f.tableSchema, err = table.ParseSchema(f.targetBucket.Schema)
+		if err != nil && !errors.Is(err, table.ErrNotTable) {
+			return fmt.Errorf("import: bucket %s: %w", f.bucket, err)
+		}
 	}
 	var flag string
 	switch {

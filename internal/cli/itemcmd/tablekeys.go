@@ -2,6 +2,8 @@ package itemcmd
 
 import (
 	"context"
+	"errors"
+	"fmt"
 	"slices"
 
 	"github.com/starling-db/starling/client"
@@ -23,8 +25,11 @@ func storedKeys(ctx context.Context, c *client.Client, bucket string, keys []cli
 		return keys, err
 	}
 	schema, err := table.ParseSchema(buckets[i].Schema)
+	if errors.Is(err, table.ErrNotTable) {
+		return keys, nil
+	}
 	if err != nil {
-		return keys, nil // the bucket is not a DynamoDB table
+		return nil, fmt.Errorf("bucket %s: %w", bucket, err)
 	}
 	encode := func(attributes []table.Attribute, text []byte) []byte {
 		if number := encodeNumber(text); number != nil && len(attributes) > 0 && attributes[0].Type == attr.Number {

@@ -62,14 +62,24 @@ type WarmThroughput struct {
 	ReadUnitsPerSecond, WriteUnitsPerSecond int64 `json:",omitempty" check:"min=1"`
 }
 
-// ParseSchema decodes the schema of a bucket. It returns an error if the bucket is not a table.
+// ErrNotTable means that a bucket has no schema, or the schema of another application.
+var ErrNotTable = errors.New("the bucket is not a DynamoDB table")
+
+// ParseSchema decodes the schema of a bucket. An error other than ErrNotTable means that the bucket
+// is a table, but its schema is invalid or was written by a later release.
 func ParseSchema(text string) (*Schema, error) {
 	s, decoder := new(Schema), json.NewDecoder(strings.NewReader(text))
 	decoder.DisallowUnknownFields()
-	if decoder.Decode(s) != nil || s.Format != Format {
-		return nil, errors.New("the bucket is not a DynamoDB table")
+	err := decoder.Decode(s) // fills in the known fields even if others are unknown
+	switch {
+	case !strings.HasPrefix(s.Format, "dynamodb/"):
+		return nil, ErrNotTable
+	case s.Format != Format:
+		return nil, fmt.Errorf("unsupported table schema format %q; upgrade Starling", s.Format)
+	case err == nil:
+		err = s.Validate()
 	}
-	if err := s.Validate(); err != nil {
+	if err != nil {
 		return nil, fmt.Errorf("invalid table schema: %w", err)
 	}
 	return s, nil
