@@ -230,3 +230,19 @@ func TestNestedCompressionIsLimited(t *testing.T) {
 		}
 	}
 }
+
+func TestHeadersThatResembleMagicNumbers(t *testing.T) {
+	for _, column := range []string{"PAR1", "BZh", "BZh9"} {
+		rows, _, err := readAll(t, column+",b\nx,y\n", Auto, "b")
+		if want := `{"` + column + `":"x","b":"y"}`; err != nil || len(rows) != 1 || rows[0] != want {
+			t.Errorf("got %q, %v, want %s", rows, err, want)
+		}
+	}
+	for file, want := range map[string]string{
+		"BZh91AY&SY": "bzip2", "BZh9\x17rE8P\x90": "bzip2", "PAR1\x15\x04\x15\x10": "Parquet",
+	} {
+		if _, _, err := readAll(t, file, Auto); err == nil || !strings.Contains(err.Error(), want) {
+			t.Errorf("%q: got %v, want an error that names %s", file, err, want)
+		}
+	}
+}

@@ -8,6 +8,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"regexp"
 	"unicode/utf16"
 	"unicode/utf8"
 
@@ -25,13 +26,18 @@ const maxCompressionLayers = 3
 var unsupportedFormats = []struct{ magic, name string }{
 	{"PK\x03\x04", "a zip archive or a workbook: extract it, or save it as CSV"},
 	{"\xfd7zXZ\x00", "compressed with xz: decompress it first"},
-	{"BZh", "compressed with bzip2: decompress it first"},
 	{"7z\xbc\xaf\x27\x1c", "a 7z archive: extract it first"},
-	{"PAR1", "a Parquet file: save it as CSV or JSON first"},
 	{"\xd0\xcf\x11\xe0", "an Excel workbook: save it as CSV"},
 	{"\xff\xfe\x00\x00", "in UTF-32: convert it to UTF-8 with iconv"},
 	{"\x00\x00\xfe\xff", "in UTF-32: convert it to UTF-8 with iconv"},
 }
+
+// The magic numbers of these formats are letters that could also start a CSV header, so the patterns
+// include the bytes that follow: a bzip2 block or end marker, and the binary data of a Parquet file.
+var (
+	bzip2Header   = regexp.MustCompile(`^BZh[1-9](1AY&|\x17rE8)`)
+	parquetHeader = regexp.MustCompile(`^PAR1[\x00-\x08\x0e-\x1f]`)
+)
 
 // NewTextReader returns the content of a text file, decompressed and in UTF-8 without a byte order mark.
 func NewTextReader(file io.Reader) (io.Reader, error) {
@@ -57,6 +63,10 @@ func decodeText(in *bufio.Reader, layers int) (text *bufio.Reader, changed bool,
 	}
 	var decompressed io.Reader
 	switch {
+	case bzip2Header.Match(head):
+		return nil, false, errors.New("the file is compressed with bzip2: decompress it first")
+	case parquetHeader.Match(head):
+		return nil, false, errors.New("the file is a Parquet file: save it as CSV or JSON first")
 	case bytes.HasPrefix(head, []byte("\x1f\x8b")):
 		if decompressed, err = gzip.NewReader(in); err != nil {
 			return nil, false, fmt.Errorf("failed to decompress the file: %w", err)
