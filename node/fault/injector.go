@@ -9,6 +9,7 @@ import (
 	"log/slog"
 	"net"
 	"os"
+	"slices"
 	"strings"
 	"sync"
 	"sync/atomic"
@@ -126,7 +127,7 @@ func (l faultListener) Accept() (net.Conn, error) {
 	return l.faults.wrapConn(c, l.isPeer), nil
 }
 
-// faultConn blocks reads and writes while a fault is active.
+// faultConn blocks reads and writes while a fault is active. Calls of Read must not overlap.
 type faultConn struct {
 	net.Conn
 	faults                      *Injector
@@ -134,15 +135,24 @@ type faultConn struct {
 	readDeadline, writeDeadline atomic.Int64 // Unix nanoseconds; 0 means no deadline
 	closeOnce                   sync.Once
 	closed                      chan struct{}
+	withheld                    []byte // received during a fault and not yet returned by Read
 }
 
 func (d *Injector) wrapConn(c net.Conn, isPeer bool) net.Conn {
 	return &faultConn{Conn: c, faults: d, isPeer: isPeer, closed: make(chan struct{})}
 }
 
-func (c *faultConn) Read(b []byte) (int, error) {
-	n, err := c.Conn.Read(b)
+// Read withholds data that arrives during a fault. If the deadline passes first, a later call
+// returns the data, because a stalled TCP connection loses no bytes.
+func (c *faultConn) Read(b []byte) (n int, err error) {
+	if len(c.withheld) > 0 {
+		n = copy(b, c.withheld)
+		c.withheld = c.withheld[n:]
+	} else {
+		n, err = c.Conn.Read(b)
+	}
 	if waitErr := c.waitForFaultEnd(&c.readDeadline); waitErr != nil {
+		c.withheld = slices.Concat(b[:n], c.withheld)
 		return 0, waitErr
 	}
 	return n, err

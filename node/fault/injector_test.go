@@ -56,3 +56,29 @@ func TestInjectedFaultEnds(t *testing.T) {
 		time.Sleep(time.Minute) // until its timer has ended
 	})
 }
+
+func TestReadTimeoutDuringFaultLosesNoData(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		var d Injector
+		local, remote := net.Pipe()
+		c := d.wrapConn(local, true)
+		if err := d.scheduleFault(false, 0, 10*time.Second); err != nil {
+			t.Fatal(err)
+		}
+		time.Sleep(time.Second)
+		go func() {
+			_, _ = remote.Write([]byte("abcd"))
+			_ = remote.Close()
+		}()
+		for _, size := range []int{3, 1} {
+			_ = c.SetReadDeadline(time.Now().Add(time.Second))
+			if n, err := c.Read(make([]byte, size)); n != 0 || !errors.Is(err, os.ErrDeadlineExceeded) {
+				t.Fatalf("Read returned %d, %v during the fault, want a timeout", n, err)
+			}
+		}
+		_ = c.SetReadDeadline(time.Time{})
+		if got, err := io.ReadAll(c); string(got) != "abcd" {
+			t.Errorf("read %q, %v after the fault, want abcd", got, err)
+		}
+	})
+}
