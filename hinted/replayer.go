@@ -141,7 +141,9 @@ func (r *Replayer) finishPass(t *targetState, done *pass) {
 	if done.complete && done.numCorrupt != t.numCorruptHints {
 		r.counters.corrupt.Add(done.numCorrupt - t.numCorruptHints)
 		t.numCorruptHints = done.numCorrupt
-		r.o.Logger.Error("skipping corrupt hints", "target", r.o.Members.Name(done.target), "hints", done.numCorrupt)
+		if done.numCorrupt > 0 {
+			r.o.Logger.Error("skipping corrupt hints", "target", r.o.Members.Name(done.target), "hints", done.numCorrupt)
+		}
 	}
 	if done.numDelivered > 0 {
 		t.numFailedPasses = 0
