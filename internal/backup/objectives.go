@@ -28,7 +28,7 @@ const (
 // drillCache caches the latest drill reports.
 type drillCache struct {
 	mu            sync.Mutex
-	refreshedAt   time.Time
+	lastAttempt   time.Time    // start of the latest reload, even if it failed
 	all           []namedDrill // reports of all kinds, newest first
 	restoreDrills []namedDrill // the restore drills among them
 	numRTOMissed  int          // number of buckets whose estimated restore time exceeds their RTO
@@ -56,14 +56,15 @@ func (ds *Drills) run(ctx context.Context) {
 	}
 }
 
-// refresh reloads the cached reports unless they are newer than maxAge. If the archive is
-// unreachable, the cache is left unchanged.
+// refresh reloads the cached reports unless a reload began within maxAge. If the archive is
+// unreachable, the reports are left unchanged. A failed reload counts too, so that an outage of the
+// archive does not delay every status request.
 func (ds *Drills) refresh(ctx context.Context, maxAge time.Duration) {
 	now := ds.o.Now()
 	ds.cache.mu.Lock()
-	due, known := ds.cache.refreshedAt.IsZero() || now.Sub(ds.cache.refreshedAt) >= maxAge, ds.cache.all
+	due, known := ds.cache.lastAttempt.IsZero() || now.Sub(ds.cache.lastAttempt) >= maxAge, ds.cache.all
 	if due {
-		ds.cache.refreshedAt = now
+		ds.cache.lastAttempt = now
 	}
 	ds.cache.mu.Unlock()
 	if !due {
