@@ -31,7 +31,7 @@ func (m Transfer) Validate() error {
 	const leafOffsetMask = 1<<(64-LeafBits) - 1
 	if m.First > m.Last || m.First&leafOffsetMask != 0 || m.Last&leafOffsetMask != leafOffsetMask ||
 		m.Group < 1 || m.Group > 255 {
-		return fmt.Errorf("storage: invalid range transfer: tokens %016x to %016x at N=%d", m.First, m.Last, m.Group)
+		return fmt.Errorf("storage: invalid range transfer: tokens %016x to %016x in replication group %d", m.First, m.Last, m.Group)
 	}
 	return nil
 }

@@ -187,7 +187,7 @@ func watermarkKey(bits int, c Watermarks) []byte {
 
 func stageWatermarks(b *batch, bits int, c Watermarks) error {
 	if c.Group < 1 || c.Group > 255 || c.Partition < 0 || c.Partition >= 1<<bits {
-		return fmt.Errorf("storage: invalid watermark record for partition %d (the ring has %d partitions) at N=%d",
+		return fmt.Errorf("storage: invalid watermark record for partition %d (the ring has %d partitions) in replication group %d",
 			c.Partition, 1<<bits, c.Group)
 	}
 	key := watermarkKey(bits, c)

@@ -62,7 +62,7 @@ func (r *Rounds) CloseTimestamp(ctx context.Context, epoch uint64, m *pb.Attest)
 		// because the member may have coordinated writes under an earlier ring.
 		if current.Number == 0 && !current.IsGuardian(p.Partition, p.Group, r.opts.Self) {
 			return nil, &rpcerr.Fault{Code: codes.FailedPrecondition, Reason: pb.Reason_REASON_INVALID_ARGUMENT,
-				Message: fmt.Sprintf("this node is not an eligible coordinator for partition %d at N=%d",
+				Message: fmt.Sprintf("this node is not an eligible coordinator for partition %d in replication group %d",
 					p.Partition, p.Group)}
 		}
 		indexes[p] = i
@@ -160,7 +160,7 @@ func (r *Rounds) AdvanceWatermarks(ctx context.Context, epoch uint64, m *pb.Rais
 		}
 		if !current.IsOwner(p.Partition, p.Group, r.opts.Self) {
 			return &rpcerr.Fault{Code: codes.FailedPrecondition, Reason: pb.Reason_REASON_INVALID_ARGUMENT,
-				Message: fmt.Sprintf("this node does not own partition %d at N=%d", p.Partition, p.Group)}
+				Message: fmt.Sprintf("this node does not own partition %d in replication group %d", p.Partition, p.Group)}
 		}
 		gcThresholds[p] = causal.HLC(m.GetPurgeLevels()[i])
 	}

@@ -99,13 +99,13 @@ func (mv *Mover) validatePageRequest(from ring.NodeID, epoch uint64, r storage.T
 		owners := e.Owners(p, r.Group)
 		if !slices.Contains(owners, mv.opts.Self) {
 			return &rpcerr.Fault{Code: codes.FailedPrecondition, Reason: pb.Reason_REASON_INVALID_ARGUMENT,
-				Message: fmt.Sprintf("range transfer rejected: source node %s does not own partition %d at N=%d",
+				Message: fmt.Sprintf("range transfer rejected: source node %s does not own partition %d in replication group %d",
 					mv.opts.Members.Name(mv.opts.Self), p, r.Group)}
 		}
 		if !slices.Contains(owners, from) && !slices.Contains(e.NextOwners(p, r.Group), from) {
 			return &rpcerr.Fault{Code: codes.FailedPrecondition, Reason: pb.Reason_REASON_INVALID_ARGUMENT,
 				Message: fmt.Sprintf(
-					"range transfer rejected: requesting node %s is not a current or future owner of partition %d at N=%d",
+					"range transfer rejected: requesting node %s is not a current or future owner of partition %d in replication group %d",
 					mv.opts.Members.Name(from), p, r.Group)}
 		}
 	}

@@ -193,13 +193,13 @@ func (r *replica) checkPlacement(epoch *ring.Epoch, partition, group int, hintFo
 			return nil
 		}
 		return rpcerr.Invalid(pb.Reason_REASON_INVALID_ARGUMENT,
-			"this node does not own partition %d at N=%d", partition, group)
+			"this node does not own partition %d in replication group %d", partition, group)
 	}
 	if epoch.IsGuardian(partition, group, self) && epoch.IsOwner(partition, group, hintFor) {
 		return nil
 	}
 	return rpcerr.Invalid(pb.Reason_REASON_INVALID_ARGUMENT,
-		"this node cannot be a fallback for node %s in partition %d at N=%d", r.cluster.Name(hintFor),
+		"this node cannot be a fallback for node %s in partition %d in replication group %d", r.cluster.Name(hintFor),
 		partition, group)
 }
 
