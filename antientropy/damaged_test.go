@@ -32,7 +32,7 @@ func TestDamagedItems(t *testing.T) {
 			}
 			aside = append(aside, k)
 		}
-		// In the same leaf each side has one that the other lacks.
+		// Add an item to the same leaf that only one side has.
 		k.Sort = []byte("lacked")
 		p.put(k, p.version("w"), i/4%2)
 	}
@@ -82,7 +82,7 @@ func TestDamagedItems(t *testing.T) {
 		if _, err := s.Get(t.Context(), k); !errors.As(err, &corrupt) {
 			t.Errorf("item %d has a vote: %v", i, err)
 		}
-		// What exchanges brought is there, and needs only its vote.
+		// Anti-entropy has already restored the data. Repair only readmits the item to quorums.
 		if ok, err := s.Quarantine().Repair(t.Context(), storage.RepairRequest{Key: k}); err != nil || !ok {
 			t.Fatal(ok, err)
 		}
@@ -97,7 +97,7 @@ func TestDamagedItems(t *testing.T) {
 	}
 }
 
-// corruptingStore is a store in which an item is damaged between its listing and its reading.
+// corruptingStore simulates an item that becomes corrupt after it is listed but before it is read.
 type corruptingStore struct {
 	*storage.Store
 	key []byte
@@ -110,7 +110,7 @@ func (v corruptingStore) Get(ctx context.Context, k storage.Key) (causal.State, 
 	return v.Store.Get(ctx, k)
 }
 
-// An item that is damaged after it was listed is left out, by the side that asks and by the one that answers.
+// Both the initiator and the responder skip an item that becomes corrupt after it is listed.
 func TestCorruptAfterListing(t *testing.T) {
 	p := newPair(t)
 	k, other := itemKey(bucketA, "a", "1"), itemKey(bucketA, "a", "2")

@@ -20,7 +20,7 @@ import (
 
 func nodeNumber(i int) ring.NodeID { return ring.NodeID{0: byte(i + 1)} }
 
-// randomParticipants draws parts of up to five nodes.
+// randomParticipants generates n partitions, each with up to five random participants.
 func randomParticipants(rng *rand.Rand, n int) []RoundParticipants {
 	var out []RoundParticipants
 	for p := range n {
@@ -199,7 +199,7 @@ func TestRebuild(t *testing.T) {
 	}
 }
 
-// roundCluster answers for all nodes.
+// roundCluster is a fake that implements every node's side of a watermark round.
 type roundCluster struct {
 	t      *testing.T
 	mu     sync.Mutex
@@ -210,7 +210,7 @@ type roundCluster struct {
 	raised map[GroupPartition]int
 }
 
-// note records a step, which fails if the node is away.
+// note records a step and returns an error if the node is down.
 func (c *roundCluster) note(step string, id ring.NodeID) error {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -271,7 +271,8 @@ func (c *roundCluster) run(t *testing.T, interval time.Duration) *RoundLeader {
 	return r
 }
 
-// TestScheduleAllAt: all parts have a round soon after the time that was asked for, also those that had one just before.
+// TestScheduleAllAt checks that every partition gets a round soon after the requested time, even if
+// it has just had one.
 func TestScheduleAllAt(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {

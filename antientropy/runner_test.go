@@ -13,8 +13,8 @@ import (
 	"github.com/starling-db/starling/internal/limit/budget"
 )
 
-// Exchanges come by themselves: soon after the start, then every interval, sooner after a failure, and when a node has
-// come back.
+// The runner starts a session shortly after startup, then once per interval, sooner after a
+// failure, and when a peer comes back up.
 func TestRunner(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		p := newPair(t)
@@ -94,7 +94,7 @@ func TestWindow(t *testing.T) {
 		p := newPair(t, func(o *Options) {
 			o.Budget = budget.New(budget.Settings{Now: time.Now, InRepairWindow: func(time.Time) bool {
 				if open.Load() && looks.Add(1) == 4 {
-					open.Store(false) // in the midst of what differs
+					open.Store(false) // close the window mid-session
 				}
 				return open.Load()
 			}})

@@ -8,7 +8,8 @@ import (
 	"github.com/starling-db/starling/causal"
 )
 
-// What is restricted to a bucket mends that and leaves the damage of another alone, in leaves that both have items in.
+// A session scoped to one bucket repairs only that bucket, even in leaves that it shares with
+// another.
 func TestExchangeOfOneBucket(t *testing.T) {
 	p := newPair(t)
 	for i := range 50 {

@@ -30,7 +30,7 @@ const (
 	partitionBits    = 4
 )
 
-// pair is two owners of everything, the first of which asks.
+// pair is two replicas of all partitions. The first initiates the sessions.
 type pair struct {
 	t      *testing.T
 	stores [2]*storage.Store
@@ -39,11 +39,12 @@ type pair struct {
 	down   atomic.Bool
 	future []causal.HLC // timestamps that Observe rejects
 	hlc    causal.HLC
-	rounds int   // messages
-	sent   int64 // bytes of questions and answers beside states
-	// meddle changes an answer on its way.
+	rounds int   // number of messages
+	sent   int64 // request and reply bytes, excluding item states
+	// meddle, if set, modifies a reply before it is delivered.
 	meddle func(*pb.CompareItemsReply)
-	// broken fails every message with what it returns. It may be changed while exchanges run.
+	// broken, if set, returns the error to inject for each message. It may be replaced while
+	// sessions are running.
 	broken atomic.Pointer[func() error]
 }
 
@@ -128,7 +129,7 @@ func (p *pair) Push(ctx context.Context, _ ring.NodeID, items []storage.MergeReq
 	return p.stores[1].Merge(ctx, items)
 }
 
-// respond hands a question to the side that answers.
+// respond dispatches a request to the responder.
 func respond(ctx context.Context, a Responder, req *pb.PeerRequest) (*pb.PeerReply, error) {
 	switch body := req.GetBody().(type) {
 	case *pb.PeerRequest_CompareRoots:
@@ -149,19 +150,19 @@ func itemKey(bucket uint64, partition, sort string) storage.Key {
 	return storage.Key{Bucket: bucket, Token: uint64(ring.TokenOf(bucket, []byte(partition))), Partition: []byte(partition), Sort: []byte(sort)}
 }
 
-// addressToKey is the item that an exchange names.
+// addressToKey converts an item address from a session report to a storage key.
 func addressToKey(a *pb.ItemAddress) storage.Key {
 	return itemKey(a.BucketId, string(a.PartitionKey), string(a.SortKey))
 }
 
-// version is a state of one new version.
+// version returns a state that holds a single new version.
 func (p *pair) version(value string) causal.State {
 	p.hlc++
 	s, _ := causal.Mint(causal.Siblings, causal.State{}, causal.Actor(p.hlc), p.hlc, causal.Write{Value: []byte(value)})
 	return s
 }
 
-// put stores a state on some of the two.
+// put merges s into the stores with the given indexes.
 func (p *pair) put(k storage.Key, s causal.State, on ...int) {
 	p.t.Helper()
 	for _, i := range on {
@@ -172,7 +173,7 @@ func (p *pair) put(k storage.Key, s causal.State, on ...int) {
 	}
 }
 
-// sync runs one and wants it to succeed.
+// sync runs one anti-entropy session and fails the test on error.
 func (p *pair) sync() *pb.CompareResponse {
 	p.t.Helper()
 	r := New(p.o)
@@ -184,7 +185,7 @@ func (p *pair) sync() *pb.CompareResponse {
 	return report
 }
 
-// requireEqual compares all items of both, and their leaves.
+// requireEqual checks that both stores have the same items and Merkle leaves.
 func (p *pair) requireEqual() {
 	p.t.Helper()
 	for _, bucket := range []uint64{bucketA, bucketB} {
@@ -208,7 +209,7 @@ func (p *pair) requireEqual() {
 	}
 }
 
-// Whatever two replicas came to differ in, they hold the same after one exchange, and nothing is lost.
+// Arbitrarily diverged replicas converge after one session, without losing data.
 func TestExchangeConverges(t *testing.T) {
 	for seed := range uint64(20) {
 		p := newPair(t)
@@ -255,7 +256,7 @@ func TestExchangeConverges(t *testing.T) {
 	}
 }
 
-// Only what differs travels, and a quiet pair sends 16 bytes for each partition.
+// Only differing items are transferred. Replicas that are in sync send 16 bytes per partition.
 func TestSessionSendsOnlyDifferences(t *testing.T) {
 	p := newPair(t)
 	const items, lost = 8_000, 80
@@ -280,7 +281,8 @@ func TestSessionSendsOnlyDifferences(t *testing.T) {
 	}
 }
 
-// A leaf may hold any number of items: those of one partition key are all in one. It is compared page by page.
+// All items with the same partition key share a leaf, so a leaf can be arbitrarily large and is
+// compared page by page.
 func TestSessionWithLargeLeaf(t *testing.T) {
 	p := newPair(t)
 	for i := range 2*MaxHashesPerPage + 500 {
@@ -288,7 +290,7 @@ func TestSessionWithLargeLeaf(t *testing.T) {
 		switch {
 		case i%100 == 0:
 			p.put(k, s, 0)
-		case i%100 == 1 || i > MaxHashesPerPage && i < MaxHashesPerPage+300: // more at once than an answer holds
+		case i%100 == 1 || i > MaxHashesPerPage && i < MaxHashesPerPage+300: // overflows a reply
 			p.put(k, s, 1)
 		default:
 			p.put(k, s, 0, 1)
@@ -301,7 +303,7 @@ func TestSessionWithLargeLeaf(t *testing.T) {
 	p.requireEqual()
 }
 
-// Large states are no reason to stop.
+// Large states do not stall a session.
 func TestExchangeOfLargeStates(t *testing.T) {
 	p := newPair(t)
 	for i := range 9 {
@@ -314,14 +316,14 @@ func TestExchangeOfLargeStates(t *testing.T) {
 	p.requireEqual()
 }
 
-// Sums that are wrong while the items are alike are counted anew, on the side that is wrong.
+// If the Merkle hashes differ but the items match, the side with the wrong hash recomputes it.
 func TestSessionRehashesLeaves(t *testing.T) {
 	for wrong := range 2 {
 		p := newPair(t)
 		for i := range 50 {
 			p.put(itemKey(bucketA, fmt.Sprint(i), ""), p.version("v"), 0, 1)
 		}
-		// A leaf is spoilt as it would be by a bug: an item comes behind the leaf's back.
+		// Simulate a bug that changes a leaf's items without updating its hash.
 		corruptLeaf(t, p.stores[wrong], itemKey(bucketA, "3", ""))
 		r := New(p.o)
 		_, err := r.Sync(t.Context(), asked, Scope{})
@@ -333,7 +335,7 @@ func TestSessionRehashesLeaves(t *testing.T) {
 	}
 }
 
-// A failure at any message loses nothing, and the next exchange goes on.
+// A session may fail at any message without losing data. The next session repairs the rest.
 func TestInterruptedSession(t *testing.T) {
 	broken := errors.New("broken")
 	p := newPair(t)
@@ -364,7 +366,7 @@ func TestInterruptedSession(t *testing.T) {
 	}
 }
 
-// What the other side answers may be anything.
+// The initiator rejects malformed replies.
 func TestHostileAnswers(t *testing.T) {
 	foreign := itemKey(bucketA, "elsewhere", "")
 	for name, meddle := range map[string]func(*pb.CompareItemsReply){
@@ -390,7 +392,7 @@ func TestHostileAnswers(t *testing.T) {
 	}
 }
 
-// An answer of a kind that this version doesn't know is none: it does not say that nothing differs.
+// A reply of an unknown type is an error. It must not be interpreted as "no differences".
 func TestMismatchedReply(t *testing.T) {
 	p := newPair(t)
 	p.o.Peer = emptyReplies{p}
@@ -412,7 +414,7 @@ func TestItemWithFutureTimestamp(t *testing.T) {
 	}
 }
 
-// So may what it asks.
+// The responder rejects malformed requests.
 func TestInvalidRequests(t *testing.T) {
 	p := newPair(t)
 	a := Responder{Store: p.stores[1], Plan: p.plan}
@@ -435,7 +437,7 @@ func TestInvalidRequests(t *testing.T) {
 	}
 }
 
-// corruptLeaf makes the leaf of k wrong: it counts an item that is gone.
+// corruptLeaf corrupts the hash of k's leaf so that it includes an item that no longer exists.
 func corruptLeaf(t *testing.T, s *storage.Store, k storage.Key) {
 	t.Helper()
 	k.Sort = []byte("lost")
@@ -446,7 +448,7 @@ func corruptLeaf(t *testing.T, s *storage.Store, k storage.Key) {
 	}
 }
 
-// An exchange that only looks says what differs and leaves it so.
+// A dry run reports differences without repairing them.
 func TestDryRun(t *testing.T) {
 	p := newPair(t)
 	for i := range 400 {
@@ -456,7 +458,7 @@ func TestDryRun(t *testing.T) {
 	for i := range 30 {
 		k := itemKey(bucketA, fmt.Sprint("other", i), "")
 		want[fmt.Sprint(k)] = true
-		if p.put(k, p.version("v"), i%2); i%3 == 0 { // both have it, in two states
+		if p.put(k, p.version("v"), i%2); i%3 == 0 { // on both sides, in different states
 			p.put(k, p.version("w"), 1-i%2)
 		}
 	}
@@ -473,13 +475,13 @@ func TestDryRun(t *testing.T) {
 			}
 		}
 	}
-	// And one of some partitions leaves the others alone.
+	// A session scoped to some partitions does not repair the others.
 	report, err := r.Sync(t.Context(), asked, Scope{Partitions: []int{1, 5}})
 	if err != nil || report.Partitions != 2 {
 		t.Errorf("%+v, %v", report, err)
 	}
 	left, err := r.Sync(t.Context(), asked, Scope{DryRun: true})
-	// An item that had a state of its own on each side was fetched and pushed.
+	// An item with a different state on each side counts as both fetched and pushed.
 	if err != nil || left.Unlike == 0 || left.Unlike == uint64(len(want)) || uint64(len(want))-left.Unlike > report.Fetched+report.Pushed {
 		t.Errorf("%d of %d differ still, %+v, %v", left.Unlike, len(want), report, err)
 	}

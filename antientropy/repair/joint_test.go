@@ -8,7 +8,7 @@ import (
 	"github.com/starling-db/starling/ring"
 )
 
-// jointEpoch is a move from the first five of seven nodes to the last five.
+// jointEpoch returns the epochs of a rebalance from the first five of seven nodes to the last five.
 func jointEpoch(t *testing.T) (stable, joint, committed *ring.Epoch, members []ring.Member) {
 	t.Helper()
 	for i := range 7 {
@@ -32,7 +32,8 @@ func jointEpoch(t *testing.T) (stable, joint, committed *ring.Epoch, members []r
 	return stable, joint, committed, members
 }
 
-// In a move an owner of the old layout is rebuilt from those, and one of the next alone from its own kind.
+// During a rebalance, an owner in the old layout is rebuilt from the other old owners. A node that
+// is an owner only in the next layout is rebuilt from that layout's other owners.
 func TestRebuildSources(t *testing.T) {
 	_, joint, _, members := jointEpoch(t)
 	for p := range joint.Partitions() {
@@ -51,10 +52,11 @@ func TestRebuildSources(t *testing.T) {
 	}
 }
 
-// After a change of the ring every member is asked once for old hints; before, and afterwards, the guardians alone.
+// After a ring change, every member takes part in watermark rounds until it confirms that it holds
+// no old hints. At all other times only the eligible coordinators take part.
 func TestRoundParticipantsAfterRingChange(t *testing.T) {
 	stable, _, committed, members := jointEpoch(t)
-	part := antientropy.GroupPartition{Group: 1, Partition: 0} // two guardians
+	part := antientropy.GroupPartition{Group: 1, Partition: 0} // two eligible coordinators
 	var holders []ring.NodeID
 	for _, m := range members[2:] {
 		holders = append(holders, m.ID)

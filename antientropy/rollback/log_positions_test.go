@@ -31,15 +31,15 @@ func TestLogPositionsDetectRollback(t *testing.T) {
 	self, peer := ring.NodeID{1}, ring.NodeID{2}
 	type disk struct {
 		log   uint64
-		known []byte // what is saved of logs
-		lacks bool   // something that the peer has heard, and nobody has found that
+		known []byte // the encoded logPositions
+		lacks bool   // a position that the peer recorded is lost, still undetected
 	}
 	found, sound := 0, 0
 	for range 200 {
-		at := logsOf(self) // the peer's
+		at := logsOf(self) // the peer's view
 		now := disk{log: 10, known: encoded(logsOf(peer))}
 		old := now
-		highest := uint64(0) // that the peer has heard
+		highest := uint64(0) // highest position recorded by the peer
 		for process := uint64(1); process < 20; process++ {
 			by, err := newLogPositions().decode(now.known)
 			if err != nil {

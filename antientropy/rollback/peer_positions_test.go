@@ -24,7 +24,7 @@ func TestPeerPositions(t *testing.T) {
 		{process: 7, bound: 90, want: 0}, // a late message
 		{process: 8, bound: 10, want: 100},
 		{process: 8, bound: 300, want: 100},
-		{process: 7, bound: 500, want: 100}, // of a process that is over
+		{process: 7, bound: 500, want: 100}, // from a superseded process
 		{process: 9, bound: 20, want: 300},
 	} {
 		if got := r.record(a, step.process, step.bound, allMembers).maxBeforeRestart; got != step.want {
@@ -74,7 +74,7 @@ func TestPeerPositionsRoundTrip(t *testing.T) {
 	}
 }
 
-// Only news is to be saved, and again when that has failed.
+// A save is scheduled only when a position changes or the previous save failed.
 func TestPeerPositionsAreSaved(t *testing.T) {
 	fs := vfs.NewMem()
 	store, err := storage.Open(storage.Options{Dir: "/node", FS: fs, CacheBytes: 1 << 20, MemTableBytes: 1 << 20})
