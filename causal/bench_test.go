@@ -5,7 +5,8 @@ import (
 	"testing"
 )
 
-// benchState has n siblings whose writers had each seen the same history of h writes by three actors.
+// benchState returns a state with n siblings that share a causal history of h writes by three
+// actors.
 func benchState(n, h int) State {
 	var vector []Dot
 	var ids []RequestID
@@ -34,7 +35,7 @@ func eachSize(b *testing.B, run func(*testing.B, State)) {
 
 func BenchmarkMergeEqual(b *testing.B) {
 	eachSize(b, func(b *testing.B, s State) {
-		// A copy, as it comes from the wire: nothing is shared.
+		// Decode a copy that shares no memory with s, as if it came from the network.
 		o, err := DecodeState(AppendState(nil, s))
 		if err != nil {
 			b.Fatal(err)

@@ -11,7 +11,8 @@ import (
 	"unsafe"
 )
 
-// goldenState pins format 1: floor, a tombstone with all there is, a value with nothing but its dot.
+// goldenState returns a state and its expected encoding in format 1. The state has a low watermark,
+// a tombstone with optional fields set, and a value whose only metadata is its dot.
 func goldenState() (State, string) {
 	tomb := Version{
 		Dot:       Dot{0x0102030405060708, NewHLC(1_700_000_000_000, 1)},
@@ -43,7 +44,7 @@ func TestGoldenEncoding(t *testing.T) {
 	}
 }
 
-// TestGoldenPurged pins format 2, which differs in having a purge level.
+// TestGoldenPurged pins format 2, which adds the tombstone GC threshold.
 func TestGoldenPurged(t *testing.T) {
 	s := State{Floor: 300, PurgeLevel: 100}
 	raw, _ := hex.DecodeString("02" + "ac02" + "c801" + "00")
@@ -61,7 +62,7 @@ func TestGoldenPurged(t *testing.T) {
 	}
 }
 
-// randomRealState has values, tombstones and expiries too.
+// randomRealState extends randomState with random values, tombstones and expiration times.
 func randomRealState(rng *rand.Rand) State {
 	s := randomState(rng, Siblings)
 	for i := range s.Versions {
@@ -75,7 +76,7 @@ func randomRealState(rng *rand.Rand) State {
 	return s
 }
 
-// TestGoldenOrder pins the place of a version in a line of writes.
+// TestGoldenOrder pins the encoding of a version's Paxos metadata.
 func TestGoldenOrder(t *testing.T) {
 	v := Version{Dot: Dot{1, 2}, Value: []byte("v"),
 		Paxos: &PaxosMeta{Ballot: Ballot{3, 4}, FencingToken: 5, NewestEvictedMillis: 6, NewestRetriedMillis: 7, RejectedIDs: []RequestID{rid(1)}}}
@@ -199,8 +200,9 @@ func TestTooManyVersionsAreRejected(t *testing.T) {
 	}
 }
 
-// What counts promise, their bytes must hold before room for it is made. Bytes are counted, not
-// allocations, whose number says nothing of their size and varies under the race detector.
+// The decoder must check element counts against the input length before it allocates. The test
+// measures bytes, because the number of allocations does not reflect their size and varies under
+// the race detector.
 func TestHostileCountsAllocateLittle(t *testing.T) {
 	b := append([]byte{1, 0, 0xff, 0x1f}, make([]byte, 100)...)
 	past := []byte{0xff, 0xff, 0xff, 0xff, 0x0f}

@@ -55,7 +55,7 @@ func TestExpiredBoundary(t *testing.T) {
 	if forever.Expired(MaxHLC) {
 		t.Error("what has no expiry has expired")
 	}
-	// A tombstone with an expiry, which nothing mints, still says deleted.
+	// Writes never create a tombstone with an expiration time, but one still counts as a delete.
 	tomb := Version{Dot: Dot{3, NewHLC(1000, 0)}, Tombstone: true, ExpiresAt: at}
 	if tomb.Expired(at) || state(tomb).LiveAt(0) {
 		t.Error("a tombstone has expired, or lives")
@@ -75,7 +75,7 @@ func TestExpiredBoundary(t *testing.T) {
 	}
 }
 
-// Expiry is the reader's view: what replicas compare, and what a context covers, does not know of it.
+// Expiration is applied at read time. Digests and contexts still include expired versions.
 func TestExpiredVersionIsRetained(t *testing.T) {
 	const now = HLC(100 << logicalCounterBits)
 	expired := ver(1, 10, 1, Past{})
@@ -98,7 +98,7 @@ func TestExpiredVersionIsRetained(t *testing.T) {
 	if got := both.OverwriteContext(rid(4)); !got.Covers(expired.Dot) {
 		t.Error("a delete without context does not cover the expired version")
 	}
-	// Under lww what has expired has still replaced what is older, for good.
+	// Under last-write-wins, an older version stays replaced after its successor expires.
 	older := ver(3, 5, 5, Past{})
 	last := mergeAll(LastWriteWins, state(older), state(expired))
 	wantRequests(t, last, 1)
@@ -169,7 +169,8 @@ func TestOnlyExpiredVersionsAreReplaced(t *testing.T) {
 	}
 }
 
-// The same on three replicas that mint by themselves and meet now and then: together they have all that lives.
+// Three replicas write independently and merge occasionally. Their merged state must contain every
+// unexpired version.
 func TestNoReplicaReplacesLiveVersions(t *testing.T) {
 	r := rand.New(rand.NewPCG(3, 4))
 	for range 2000 {

@@ -8,7 +8,7 @@ import (
 	"testing"
 )
 
-// rid makes a request id whose order follows n; 0 is no id.
+// rid returns a request ID that sorts by n, or the zero ID if n is 0.
 func rid(n int) RequestID {
 	if n == 0 {
 		return RequestID{}
@@ -21,7 +21,7 @@ func rid(n int) RequestID {
 // ridNumber is the inverse of rid.
 func ridNumber(r RequestID) int { return int(r[4])<<8 | int(r[5]) }
 
-// ver makes a version of request n with its dot and what it has seen.
+// ver returns a version for request n with the given dot and causal history.
 func ver(actor, hlc uint64, n int, past Past) Version {
 	return Version{
 		Dot: Dot{Actor(actor), HLC(hlc)}, RequestID: rid(n), Past: past,
@@ -31,7 +31,7 @@ func ver(actor, hlc uint64, n int, past Past) Version {
 
 func state(vs ...Version) State { return State{Versions: vs} }
 
-// saw makes the past of a writer that has read the versions.
+// saw returns the causal history of a writer that has read vs.
 func saw(vs ...Version) Past { return State{Versions: vs}.Context() }
 
 func mergeAll(p Policy, ss ...State) State {
@@ -75,7 +75,7 @@ func show(s State) string {
 	return b.String() + "}"
 }
 
-// sameState compares everything but whether empty slices are nil.
+// sameState reports whether a and b are equal, treating nil and empty slices as the same.
 func sameState(a, b State) bool {
 	return a.Floor == b.Floor && a.PurgeLevel == b.PurgeLevel && slices.EqualFunc(a.Versions, b.Versions, sameVersion)
 }
@@ -85,7 +85,8 @@ func sameVersion(a, b Version) bool {
 		a.Tombstone == b.Tombstone && a.ExpiresAt == b.ExpiresAt && a.Touched == b.Touched && string(a.Value) == string(b.Value)
 }
 
-// checkCanonical fails unless versions ascend, none replaces another, and none itself.
+// checkCanonical checks that the versions are sorted by dot and that none replaces itself or
+// another.
 func checkCanonical(t *testing.T, s State) {
 	t.Helper()
 	for i := range s.Versions {

@@ -50,7 +50,7 @@ func TestDotOrder(t *testing.T) {
 	}
 }
 
-// testClock is a clock on a time that the test sets.
+// testClock returns a clock and a pointer through which the test sets its wall time.
 func testClock(bound HLC) (*Clock, *time.Time) {
 	now := time.UnixMilli(1000)
 	return NewClock(func() time.Time { return now }, 500*time.Millisecond, bound), &now
@@ -74,7 +74,7 @@ func TestClockIsMonotonic(t *testing.T) {
 	if h := mustNow(t, c); h != NewHLC(1000, 1) {
 		t.Fatal(h)
 	}
-	*now = time.UnixMilli(900) // set back
+	*now = time.UnixMilli(900) // the wall clock steps back
 	if h := mustNow(t, c); h != NewHLC(1000, 2) {
 		t.Fatal(h)
 	}
@@ -152,7 +152,7 @@ func TestClockObserves(t *testing.T) {
 	if err := c.Observe(1); err != nil || c.Latest() != NewHLC(1500, 10) {
 		t.Fatal(err, c.Latest())
 	}
-	*now = time.UnixMilli(0) // set back by more than the offset: what is passed already does no harm
+	*now = time.UnixMilli(0) // after a step back beyond the offset, past HLCs stay valid
 	if err := c.Observe(NewHLC(1500, 10)); err != nil {
 		t.Fatal(err)
 	}
@@ -211,7 +211,7 @@ func TestClockIsUniqueAcrossGoroutines(t *testing.T) {
 	}
 }
 
-// Current only looks: it is never behind the wall clock or Latest, and changes neither clock nor bound.
+// Peek is never behind the wall clock or Latest, and changes neither the clock nor its bound.
 func TestClockCurrent(t *testing.T) {
 	c, now := testClock(NewHLC(900, 0))
 	if got := c.Peek(); got != NewHLC(1000, 0) || c.Latest() != NewHLC(900, 0) {

@@ -7,7 +7,8 @@ import (
 	"time"
 )
 
-// naiveMerge is Merge by its definition: the union as a map, claims, then every pair.
+// naiveMerge is a reference implementation of Merge. It takes the union of the versions, drops
+// those that the watermarks show to be purged, and compares the rest pairwise.
 func naiveMerge(p Policy, a, b State) State {
 	union := map[Dot]Version{}
 	for _, side := range [][2]State{{a, b}, {b, a}} {
@@ -60,9 +61,10 @@ func naiveSaw(v, o Version) bool {
 	return slices.Contains(v.Past.Replaced(), o.RequestID)
 }
 
-// randomState is canonical and otherwise arbitrary: few actors, clocks and requests, so that everything
-// collides. What the dot (actor, hlc) wrote is fixed, its past may differ between copies, as after
-// purging. Vectors stay below the version's own HLC, as Mint sees to.
+// randomState returns a random canonical state. It uses few actors, timestamps and request IDs so
+// that collisions are common. A dot determines its write, but its causal history may differ between
+// copies, as it does after a purge. Vector entries stay below the version's HLC, as Mint
+// guarantees.
 func randomState(rng *rand.Rand, p Policy) State {
 	var s State
 	for range rng.IntN(6) {
@@ -102,10 +104,10 @@ func TestMergeMatchesReference(t *testing.T) {
 	}
 }
 
-// history is some writes of one item, write i with the HLC i+1 and an actor of its own.
+// history is a sequence of writes to one item. Write i has HLC i+1 and a distinct actor.
 type history struct {
 	versions []Version
-	seen     []uint // by each write, closed
+	seen     []uint // per write, a transitively closed bitmask of the writes it has seen
 }
 
 func newHistory(rng *rand.Rand) history {
@@ -130,7 +132,8 @@ func newHistory(rng *rand.Rand) history {
 	return h
 }
 
-// state is what a replica has that knows of some writes, of all up to the floor, and has purged up to a level.
+// state returns the state of a replica that has received the writes in the bitmask knows and all
+// writes up to the low watermark floor, and has purged up to level.
 func (h history) state(knows uint, floor, level HLC) State {
 	for i := range h.versions {
 		if knows>>i&1 == 1 || h.versions[i].Dot.HLC <= floor {
@@ -186,7 +189,7 @@ func TestGCThresholdDropsPurgedVersions(t *testing.T) {
 		wantRequests(t, Merge(p, state(old), State{Floor: 10, PurgeLevel: 9}), 1)
 		wantRequests(t, Merge(p, state(old), State{Versions: []Version{old}, Floor: 10, PurgeLevel: 10}), 1)
 	}
-	// What is dropped replaces nothing: the replacer of fresh is itself long replaced.
+	// A dropped version replaces nothing: gone covers fresh, but was itself replaced long ago.
 	gone := ver(3, 9, 3, NewPast([]Dot{fresh.Dot}, nil))
 	wantRequests(t, Merge(Siblings, purged, state(gone)), 2)
 }
@@ -242,7 +245,8 @@ func TestPurge(t *testing.T) {
 	}
 }
 
-// In a line of writes the higher ballot stays, whatever the dots say, and one write at two ballots has two digests.
+// Under the linearizable policy the higher ballot wins regardless of the dots, and the same write
+// has a different digest at each ballot.
 func TestMergeLinearizable(t *testing.T) {
 	at := func(number, hlc uint64, n int) State {
 		v := ver(1, hlc, n, Past{})
@@ -271,7 +275,7 @@ func TestMergeJoinsThePastsOfOneDot(t *testing.T) {
 		if len(got.Versions) != 1 || !got.Versions[0].Past.Equal(want) {
 			t.Fatalf("%v: %s", p, show(got))
 		}
-		// and neither input has changed
+		// Merge must not modify its inputs.
 		if len(a.Past.Vector()) != 1 || len(b.Past.Vector()) != 2 {
 			t.Fatal("an input was modified")
 		}
@@ -299,7 +303,8 @@ func TestMergeReusesInput(t *testing.T) {
 	}
 }
 
-// TestReusedRequestID: a client that uses one id for two writes hurts nobody's data but its own.
+// TestReusedRequestID checks that a client that uses one ID for two writes affects only its own
+// data.
 func TestReusedRequestID(t *testing.T) {
 	x1 := ver(1, 10, 1, Past{})
 	y := ver(2, 20, 2, saw(x1))

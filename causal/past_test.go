@@ -101,8 +101,9 @@ func TestStateOverwriteContext(t *testing.T) {
 	}
 }
 
-// A delete is done on two replicas, and a value is written there after it. Its client asks again, and the replica that
-// has missed both mints the delete once more, with the context of a read from the others: the value stays everywhere.
+// A delete reaches two replicas, followed by a put. The client retries the delete at a replica that
+// missed both, which creates a second tombstone with a context read from the others. The put must
+// survive on every replica.
 func TestDeleteRepeatedByOneWhoMissedIt(t *testing.T) {
 	old := ver(1, 10, 1, Past{})
 	behind := state(old)
@@ -152,7 +153,7 @@ func TestDigest(t *testing.T) {
 	if whole == state(v1).Digest() || whole == state(v2).Digest() || whole == (Digest{}) {
 		t.Fatal("different dots, equal digests")
 	}
-	// Digests travel between releases: this one must stay.
+	// Nodes on different releases compare digests, so this value must not change.
 	if got := whole.String(); got != "4a9340636fa20d90604ada0c9f747ba4" {
 		t.Fatal(got)
 	}

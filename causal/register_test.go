@@ -7,7 +7,7 @@ import (
 	"time"
 )
 
-// asked makes the nth request id of a millisecond.
+// asked returns the nth request ID with the timestamp ms.
 func asked(ms int64, n int) RequestID {
 	r, err := NewRequestID(ms, bytes.NewReader([]byte{0, byte(n >> 8), 0, byte(n), 0, 0, 0, 0, 0, 0}))
 	if err != nil {
@@ -21,7 +21,7 @@ func asked(ms int64, n int) RequestID {
 func TestRegisterRetainsRequestIDs(t *testing.T) {
 	rng := newRand(7)
 	var s State
-	decided, retried := map[RequestID]RequestStatus{}, map[RequestID]bool{} // retried: the first try may come yet
+	decided, retried := map[RequestID]RequestStatus{}, map[RequestID]bool{} // retried: original may be late
 	var ids []RequestID
 	now, forgot, recalled := int64(10_000_000), 0, 0
 	last := HLC(0)
@@ -29,9 +29,9 @@ func TestRegisterRetainsRequestIDs(t *testing.T) {
 		if now += int64(rng.IntN(10)); rng.IntN(2000) == 0 {
 			now += int64(rng.IntN(100_000))
 		}
-		h := max(last, NewHLC(now-int64(rng.IntN(500)), 0)).Next() // a coordinator's clock, above what it is shown
+		h := max(last, NewHLC(now-int64(rng.IntN(500)), 0)).Next() // skewed, but monotonic
 		if len(s.Versions) > 0 && rng.IntN(3) == 0 {
-			h = max(s.MaxHLC().Next(), NewHLC(now-int64(rng.IntN(500)), 0)) // it does not know of refusals
+			h = max(s.MaxHLC().Next(), NewHLC(now-int64(rng.IntN(500)), 0)) // ignores rejections
 		}
 		id, again := asked(h.Millis()-int64(rng.IntN(200)), i), rng.IntN(10) == 0
 		if len(ids) > 0 && rng.IntN(2) == 0 {

@@ -5,7 +5,7 @@ import (
 	"testing"
 )
 
-// replica is one copy of an item for the scenarios, with a clock that only counts.
+// replica is one copy of an item. The scenarios supply its timestamps.
 type replica struct {
 	State
 	actor Actor
@@ -13,7 +13,7 @@ type replica struct {
 
 var scenarioActors Actor
 
-// newReplica stands for a fresh record: each draws an actor of its own.
+// newReplica models a newly created record, which always gets a new actor.
 func newReplica() *replica {
 	scenarioActors++
 	return &replica{actor: scenarioActors}
@@ -29,7 +29,8 @@ func (r *replica) del(hlc HLC, n int, ctx Past) State {
 	return r.State
 }
 
-// everyOrder delivers the states in each order, and with each one repeated last, and checks what is left.
+// everyOrder merges the states in every order and checks which requests survive. It also checks
+// that redelivering any state has no effect.
 func everyOrder(t *testing.T, states []State, want ...int) {
 	t.Helper()
 	permute(states, func(order []State) {
@@ -68,7 +69,7 @@ func TestBlindWritesCreateSiblingsUntilResolved(t *testing.T) {
 	a.State = Merge(Siblings, sa, sb)
 	everyOrder(t, []State{sa, sb, a.put(21, 4, ctx)}, 4) // a has seen both
 
-	// each of the two writers has seen the other's too: they conflict again
+	// Both writers resolved the same siblings concurrently, so their writes conflict again.
 	everyOrder(t, []State{sa, sb, c.State, a.State}, 3, 4)
 }
 
@@ -85,7 +86,7 @@ func TestRetryWhoseTwinWasReplaced(t *testing.T) {
 	a, b, c := newReplica(), newReplica(), newReplica()
 	twin := a.put(10, 1, Past{})
 	successor := c.put(20, 2, twin.Context())
-	late := b.put(30, 1, Past{}) // b knows of neither and mints anew, above the successor
+	late := b.put(30, 1, Past{}) // b has seen neither and creates a newer duplicate
 	everyOrder(t, []State{twin, successor, late}, 2)
 
 	deleted := c.del(25, 3, successor.Context())
@@ -117,7 +118,7 @@ func TestPutAfterPurgedTombstone(t *testing.T) { // kv679_tombstone
 	tomb := a.del(20, 2, written.Context())
 	a = newReplica() // the record was dropped, so the actor is a new one
 	again := a.put(30, 3, Past{})
-	everyOrder(t, []State{again, written}, 1, 3) // an old copy is a sibling, not lost: nobody has seen it
+	everyOrder(t, []State{again, written}, 1, 3) // no write covers the old copy, so it survives
 	everyOrder(t, []State{again, written, tomb}, 2, 3)
 	if !mergeAll(Siblings, tomb, again).Live() {
 		t.Fatal("the old tombstone ate a new write")
@@ -128,7 +129,7 @@ func TestNoDotReuseAfterStateLoss(t *testing.T) { // kv679_dataloss
 	a, b := newReplica(), newReplica()
 	sa := a.put(10, 1, Past{})
 	b.State = Merge(Siblings, b.State, sa)
-	sb := b.put(20, 2, sa.Context()) // names a's first event
+	sb := b.put(20, 2, sa.Context()) // covers a's first dot
 	a = newReplica()
 	// The worst case: the clock is back where it was.
 	lost := a.put(10, 3, Past{})
@@ -150,7 +151,7 @@ func TestFallbackThatForgetsTwice(t *testing.T) { // kv679_dataloss_fb, fb2
 }
 
 func TestActorReuseAfterStateLossLosesData(t *testing.T) {
-	// What the fresh actor is for: the same story with the old one goes wrong.
+	// This shows why a node needs a new actor after state loss: reusing the old one loses a write.
 	a := newReplica()
 	sa := a.put(20, 1, Past{})
 	reader := newReplica()
@@ -164,7 +165,7 @@ func TestInterleavedWritersDontExplode(t *testing.T) {
 	r := newReplica()
 	var ctx [2]Past
 	for n := 1; n <= 100; n++ {
-		// Each writer has seen its own writes only, whole as they are.
+		// Each writer's context covers only its own last write and that write's history.
 		r.put(HLC(10*n), n, ctx[n%2])
 		mine := indexOfDot(r.Versions, Dot{r.actor, HLC(10 * n)})
 		ctx[n%2] = saw(r.Versions[mine])
@@ -196,13 +197,13 @@ func TestLastWriteWinsKeepsTheHighestDot(t *testing.T) {
 func TestMintNeverLetsAVersionSeeItself(t *testing.T) {
 	r := newReplica()
 	seen := r.put(10, 1, Past{}).Context()
-	// A retry with the context of a read that has shown the first try, at a coordinator that lacks it.
+	// The retry's context covers the first attempt, which this coordinator does not have.
 	other := newReplica()
 	again := other.put(20, 1, seen)
 	checkCanonical(t, again)
 	everyOrder(t, []State{r.State, again}, 1)
 
-	// A forged context that names the actor's future.
+	// A forged context covers future timestamps of this actor.
 	forged := NewPast([]Dot{{other.actor, 1000}}, nil)
 	s, v := Mint(Siblings, State{}, other.actor, 30, Write{Context: forged, RequestID: rid(2)})
 	checkCanonical(t, s)
@@ -221,8 +222,8 @@ func TestMintKeepsWatermarks(t *testing.T) {
 	}
 }
 
-// Under last-write-wins a retry is recognised though its write was replaced blindly, and pasts stay small however often
-// an item is overwritten.
+// Under last-write-wins, a retry is recognized even after a blind write has replaced the original,
+// and the causal history stays bounded however often the item is overwritten.
 func TestLastWriteWinsRemembersRecentRequests(t *testing.T) {
 	var s State
 	id := func(ms int64) RequestID {

@@ -63,7 +63,7 @@ func TestSealerRejectsCorruption(t *testing.T) {
 	if _, err := testSealer.Open(testItem, make([]byte, MaxContextSize+1)); !errors.Is(err, ErrInvalidContext) {
 		t.Fatal(err)
 	}
-	// Well sealed, by somebody who knows the cluster id, and wrong all the same.
+	// Malformed bodies with a valid tag, which anyone who knows the cluster ID can compute.
 	for name, body := range map[string][]byte{
 		"no past":           {contextTokenFormat},
 		"the zero past":     {contextTokenFormat, 0, 0},
@@ -85,7 +85,7 @@ func FuzzSealerOpen(f *testing.F) {
 	f.Add([]byte{contextTokenFormat})
 	f.Add(bytes.Repeat([]byte{0xff}, 40))
 	f.Fuzz(func(t *testing.T, b []byte) {
-		// As it came, and as the body of a token with a true tag, to get behind the seal.
+		// Try the input as a token, then as a body with a valid tag so that it reaches the decoder.
 		if p, err := testSealer.Open(testItem, b); err == nil && !bytes.Equal(testSealer.Seal(testItem, p), b) {
 			t.Fatalf("%x opens and seals differently", b)
 		} else if err != nil && !errors.Is(err, ErrInvalidContext) {

@@ -28,17 +28,18 @@ func (s writeSet) list() []int {
 	return out
 }
 
-// rules are what the design demands; the tests of the oracle take one away at a time.
+// rules configures the simulation. The oracle's tests use it to violate one design rule at a time.
 type rules struct {
 	policy      Policy
-	keepActor   bool // a restarted or emptied replica goes on with its old actor
+	keepActor   bool // a restarted or emptied replica reuses its old actor
 	forgetIDs   bool // contexts carry vectors only
 	partialRead bool // a context covers versions whose values the read did not return
 	noRetries   bool
 }
 
-// sound reports whether the oracle's request ids are ours too: lww drops some unseen, and a weakened
-// rule shall be caught by the data that it loses or revives.
+// sound reports whether replicas must know the same request IDs as the oracle. That excludes
+// last-write-wins, which drops some IDs, and violated rules, which should be detected through lost
+// or resurrected data instead.
 func (r rules) sound() bool { return r == rules{policy: Siblings} }
 
 type simToken struct {
@@ -61,7 +62,7 @@ type simReplica struct {
 
 	state, durable      State
 	known, durableKnown writeSet
-	best, durableBest   Dot // oracle of last-write-wins
+	best, durableBest   Dot // the oracle's winner under last-write-wins
 }
 
 type simWrite struct {
@@ -94,7 +95,7 @@ func newSim(seed uint64, r rules) *sim {
 	return w
 }
 
-// log renders states lazily: most runs have no reader.
+// log traces a step. It formats states lazily because tracing is off in most runs.
 func (w *sim) log(format string, args ...any) {
 	if w.trace == nil {
 		return
@@ -113,7 +114,7 @@ func (w *sim) fail(format string, args ...any) {
 	}
 }
 
-// siblings are the writes that no other one of the set has seen.
+// siblings returns the writes in known that no other write in known has seen.
 func (w *sim) siblings(known writeSet) []int {
 	var replaced writeSet
 	for _, n := range known.list() {
@@ -213,7 +214,7 @@ func later(a, b Dot) Dot {
 	return a
 }
 
-// send posts the replica's whole state to all others; messages arrive in any order, or not.
+// send queues replica i's state for all other replicas. Messages may be reordered or lost.
 func (w *sim) send(i int) {
 	r := w.replicas[i]
 	for to := range w.replicas {
@@ -229,7 +230,7 @@ func (w *sim) deliver() {
 	}
 	k := w.rng.IntN(len(w.messages))
 	m := w.messages[k]
-	if w.rng.IntN(4) > 0 { // else it stays and comes again
+	if w.rng.IntN(4) > 0 { // otherwise keep it for redelivery
 		w.messages = slices.Delete(w.messages, k, k+1)
 	}
 	w.apply(m)
@@ -296,7 +297,7 @@ func (w *sim) sync(i int) {
 	r.durable, r.durableKnown, r.durableBest = r.state, r.known, r.best
 }
 
-// crash loses what was not synced. The clock goes on: its bound is durable.
+// crash discards unsynced state. The clock is unaffected because its bound is durable.
 func (w *sim) crash(i int) {
 	r := w.replicas[i]
 	r.state, r.known, r.best = r.durable, r.durableKnown, r.durableBest
@@ -330,7 +331,7 @@ func (w *sim) check(i int) {
 	}
 }
 
-// heal exchanges all states both ways until everybody has everything.
+// heal exchanges states between all replicas and checks that they converge.
 func (w *sim) heal() {
 	for range 2 {
 		for i := range w.replicas {
@@ -390,7 +391,8 @@ func TestReplicasHoldWhatTheOracleSays(t *testing.T) {
 	}
 }
 
-// TestOracleDetectsBrokenRules takes rules away: each time the simulation must come upon a lost write or a zombie.
+// TestOracleDetectsBrokenRules checks that violating each design rule makes the simulation find a
+// lost or resurrected write.
 func TestOracleDetectsBrokenRules(t *testing.T) {
 	for name, r := range map[string]rules{
 		"an actor goes on after its record was lost": {keepActor: true, noRetries: true},
@@ -410,7 +412,7 @@ func TestOracleDetectsBrokenRules(t *testing.T) {
 	}
 }
 
-// TestMergeIsAJoin holds the algebra against states that replicas have really had.
+// TestMergeIsAJoin checks the semilattice laws on states produced by the simulation.
 func TestMergeIsAJoin(t *testing.T) {
 	for _, p := range []Policy{Siblings, LastWriteWins} {
 		t.Run(p.String(), func(t *testing.T) {

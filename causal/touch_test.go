@@ -9,7 +9,7 @@ import (
 
 func second(n int64) HLC { return NewHLC(n*1000, 0) }
 
-// written returns s after a write of request n at a second, by a writer that has read s.
+// written returns s after a writer that has read s applies request n at the given second.
 func written(p Policy, s State, n int, at int64, w Write) State {
 	w.Context, w.RequestID = s.Context(), rid(n)
 	s, _ = Mint(p, s, Actor(n), second(at), w)
@@ -45,7 +45,7 @@ func TestTouchMerges(t *testing.T) {
 				}
 			}
 		}
-		// A copy without claims, such as a hint, still extends a version that the owner holds.
+		// A copy without watermarks, such as a hint, still extends a version that the owner holds.
 		if got := Merge(p, base.WithWatermarksFrom(purged), long); !sameState(got.WithoutWatermarks(), long) {
 			t.Errorf("%v: the touch of an old version was dropped: %s", p, show(got))
 		}
