@@ -23,7 +23,7 @@ import (
 	"github.com/starling-db/starling/test/memcluster"
 )
 
-// withArchive makes an archive, and returns what tells nodes of it.
+// withArchive initializes an archive and returns a function that configures a node to use it.
 func withArchive(t *testing.T) func(*config.Config) {
 	t.Helper()
 	dir, file := t.TempDir(), filepath.Join(t.TempDir(), "key")
@@ -38,8 +38,8 @@ func withArchive(t *testing.T) func(*config.Config) {
 	return func(c *config.Config) { c.Archive, c.ArchiveKey = dir, file }
 }
 
-// TestRestoreBucket restores some items of a bucket: first as a plan, then in earnest. Until all
-// nodes are done the new bucket is closed.
+// TestRestoreBucket restores part of a bucket, first as a dry run and then for real. The new bucket
+// is unavailable until all nodes have finished.
 func TestRestoreBucket(t *testing.T) {
 	configure := withArchive(t)
 	synctest.Test(t, func(t *testing.T) {
@@ -119,7 +119,7 @@ func TestRestoreBucket(t *testing.T) {
 	})
 }
 
-// TestDescribeArchive checks what becomes of each field.
+// TestDescribeArchive checks the conversion of each response field.
 func TestDescribeArchive(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		cluster := memcluster.Start(t, 1)

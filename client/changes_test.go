@@ -15,7 +15,7 @@ import (
 	"github.com/starling-db/starling/test/memcluster"
 )
 
-// archived is a client of a node that archives its changes.
+// archived starts a single node with archiving enabled and returns a client for it.
 func archived(t *testing.T, configure func(*config.Config)) *client.Client {
 	t.Helper()
 	c := open(t, memcluster.StartWith(t, configure, "default"))
@@ -26,7 +26,7 @@ func archived(t *testing.T, configure func(*config.Config)) *client.Client {
 	return c
 }
 
-// stream is a watch whose changes the test takes one by one.
+// stream is a watch from which the test pulls one batch of changes at a time.
 type stream struct {
 	t    *testing.T
 	next func() (client.Changes, error, bool)
@@ -53,7 +53,8 @@ func (s *stream) take() client.Changes {
 	return changes
 }
 
-// until takes changes until all from before a time have come, and returns how many values there were of each item.
+// until consumes changes until the stream has passed at, and returns the number of events for each
+// "key=value".
 func (s *stream) until(at time.Time) map[string]int {
 	s.t.Helper()
 	values := map[string]int{}
@@ -72,7 +73,7 @@ func (s *stream) until(at time.Time) map[string]int {
 	}
 }
 
-// overfill writes far more than fits between a node and a program that takes nothing.
+// overfill writes far more data than can be buffered between a node and a stalled watcher.
 func overfill(t *testing.T, c *client.Client) {
 	t.Helper()
 	value := make([]byte, 100<<10)
@@ -84,8 +85,8 @@ func overfill(t *testing.T, c *client.Client) {
 	}
 }
 
-// TestSlowWatcher: the stream waits for a program that takes no changes for hours, while nodes keep
-// them for one hour. What they no longer have comes from the archive.
+// TestSlowWatcher checks that a watch survives a consumer that stalls for longer than the hour for
+// which nodes retain changes. The older changes are read from the archive.
 func TestSlowWatcher(t *testing.T) {
 	configure := withArchive(t)
 	synctest.Test(t, func(t *testing.T) {
@@ -99,7 +100,7 @@ func TestSlowWatcher(t *testing.T) {
 	})
 }
 
-// TestWatcherThatIsTooSlow: a program that takes no changes for a day is told that it can't go on.
+// TestWatcherThatIsTooSlow checks that a consumer that stalls for a day gets ErrWatchTooOld.
 func TestWatcherThatIsTooSlow(t *testing.T) {
 	long.Test(t)
 	configure := withArchive(t)

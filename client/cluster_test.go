@@ -11,7 +11,7 @@ import (
 	"github.com/starling-db/starling/test/long"
 )
 
-// Against real nodes: what is larger than one response comes in several.
+// Real nodes split a result that does not fit in one response across several.
 func TestMoreThanOneResponse(t *testing.T) {
 	long.Test(t)
 	c := testcluster.New(t, testcluster.Options{Nodes: 1, RealDisk: true}).Client()
@@ -32,7 +32,7 @@ func TestMoreThanOneResponse(t *testing.T) {
 		}
 	})
 	t.Run("batch", func(t *testing.T) {
-		// More than a client takes as one message.
+		// The total exceeds the client's maximum message size.
 		value := func(i int) []byte { return bytes.Repeat([]byte{byte(i)}, 9<<20) }
 		var keys []client.Key
 		for i := range 8 {

@@ -11,7 +11,7 @@ import (
 	"github.com/starling-db/starling/internal/security/secret"
 )
 
-// issuer makes tokens "1", "2", ... for a client that needs one.
+// issuer is a credential that issues the tokens "1", "2", ... on demand.
 type issuer struct {
 	credential
 	client *Client
@@ -67,7 +67,8 @@ func TestTokensAreRenewed(t *testing.T) {
 	})
 }
 
-// TestRejectedTokens has nodes reject a token: of all the calls that had it one gets another, and not again at once.
+// TestRejectedTokens checks that the calls that shared a rejected token fetch only one replacement,
+// and that a freshly issued token is not replaced.
 func TestRejectedTokens(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		i := newIssuer(t, 12*time.Hour)
@@ -76,7 +77,7 @@ func TestRejectedTokens(t *testing.T) {
 			t.Error("a token that was just made is replaced")
 		}
 		time.Sleep(minTokenAgeToReplace)
-		for range 2 { // calls
+		for range 2 { // two calls share the token
 			if !i.invalidateTokenForRetry(1) {
 				t.Error("a rejected token stays")
 			}

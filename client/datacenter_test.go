@@ -13,8 +13,8 @@ import (
 	"github.com/starling-db/starling/test/memcluster"
 )
 
-// TestLocalDatacenterIsPreferred: those in the client's datacenter, be they owners or not, as long
-// as one of them is alive.
+// TestLocalDatacenterIsPreferred checks that calls go to nodes in the client's datacenter, even to
+// non-owners, as long as one of those nodes is alive.
 func TestLocalDatacenterIsPreferred(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		cluster := memcluster.StartIn(t, "us/1", "us/2", "eu/1", "us/3", "eu/2", "other")
@@ -43,7 +43,8 @@ func TestLocalDatacenterIsPreferred(t *testing.T) {
 	})
 }
 
-// TestRequestsNameTheDatacenter that local levels are meant for.
+// TestRequestsNameTheDatacenter checks that requests carry the datacenter to which local
+// consistency levels refer.
 func TestRequestsNameTheDatacenter(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		cluster := memcluster.StartIn(t, "eu/1")

@@ -110,7 +110,7 @@ func TestCounterCountsOnce(t *testing.T) {
 		d.add(1000, nil)
 		d.wantValue(1011)
 
-		// The writer's running total must not bring back what a delete, put or drop has removed.
+		// The writer's running total must not restore counts removed by a delete, put or drop.
 		id = d.newID()
 		d.must(d.c.Delete(d.Context(), "counters", counterKey, id))
 		if got, err := d.c.Get(d.Context(), "counters", counterKey); err != nil || got.Found() {

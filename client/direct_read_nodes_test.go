@@ -23,7 +23,8 @@ import (
 	"github.com/starling-db/starling/ring"
 )
 
-// ownNode is a node that only answers gets, and of its own copies says what a test has it say.
+// ownNode is a fake node that serves only reads. The test controls its replies to
+// client-coordinated reads.
 type ownNode struct {
 	pb.UnimplementedKVServer
 	pb.UnimplementedClusterServer
@@ -31,19 +32,19 @@ type ownNode struct {
 	id      ring.NodeID
 	addr    string
 	door    *bufconn.Listener
-	// own is what it answers; nil: as all do.
+	// own, if set, overrides the default reply to a client-coordinated read.
 	own              atomic.Pointer[func(context.Context, *pb.OwnRequest) (*pb.OwnReply, error)]
 	gets, copies     atomic.Int32
 	digests, strange atomic.Int32
 }
 
-// ownNodes are three such nodes, each of which owns everything.
+// ownNodes is a cluster of three fake nodes, each of which owns every partition.
 type ownNodes struct {
 	nodes []*ownNode
 	view  atomic.Pointer[pb.RingResponse]
 }
 
-// What a value says of the way on which it came.
+// The fake nodes return these values to show whether a node or the client coordinated a read.
 const byGet, byClient = "by get", "by client"
 
 func startOwnNodes(t *testing.T) *ownNodes {
@@ -118,7 +119,7 @@ func (c *ownNodes) forget() {
 	}
 }
 
-// asked is how many gets, copies and digests all nodes together were asked for.
+// asked returns the number of get, copy and digest requests across all nodes.
 func (c *ownNodes) asked(t *testing.T) (gets, copies, digests int32) {
 	t.Helper()
 	for _, n := range c.nodes {
@@ -130,7 +131,7 @@ func (c *ownNodes) asked(t *testing.T) (gets, copies, digests int32) {
 	return gets, copies, digests
 }
 
-// say has some nodes answer for their own copies.
+// say sets the handler for client-coordinated reads on the given nodes.
 func (c *ownNodes) say(answer func(context.Context, *pb.OwnRequest) (*pb.OwnReply, error), nodes ...int) {
 	for _, i := range nodes {
 		c.nodes[i].own.Store(&answer)
@@ -162,7 +163,7 @@ func holding(value string, expires int64) *pb.GetResponse {
 	}
 }
 
-// copyOf is the answer of a node that holds what digest stands for, whose clock shows so many milliseconds.
+// copyOf returns the reply of a replica with the given digest, clock reading and expiration time.
 func copyOf(r *pb.OwnRequest, digest byte, millis, expires int64) *pb.OwnReply {
 	reply := &pb.OwnReply{Digest: make([]byte, 16), Hlc: uint64(causal.HLC(millis << 16))}
 	reply.Digest[0] = digest
@@ -188,7 +189,7 @@ func (n *ownNode) answer(ctx context.Context, r *pb.OwnRequest) (*pb.OwnReply, e
 	return copyOf(r, 1, 1000, 0), nil
 }
 
-// Session answers each call when it is done.
+// Session serves calls concurrently and sends each reply as soon as it is ready.
 func (n *ownNode) Session(st grpc.BidiStreamingServer[pb.SessionRequests, pb.SessionReplies]) error {
 	var sending sync.Mutex
 	var calls sync.WaitGroup
@@ -219,7 +220,7 @@ func (n *ownNode) Session(st grpc.BidiStreamingServer[pb.SessionRequests, pb.Ses
 	}
 }
 
-// refusing is a node that leaves the answer to a get.
+// refusing rejects a client-coordinated read and directs the client to use Get instead.
 func refusing(context.Context, *pb.OwnRequest) (*pb.OwnReply, error) {
 	st, err := status.New(codes.Unavailable, "the owners are others").WithDetails(&errdetails.ErrorInfo{
 		Domain: "starling", Reason: "NOT_READY", Metadata: map[string]string{"ask_again_by": "Get"},
@@ -227,13 +228,13 @@ func refusing(context.Context, *pb.OwnRequest) (*pb.OwnReply, error) {
 	return nil, errors.Join(err, st.Err())
 }
 
-// hanging never answers.
+// hanging blocks until the call is canceled.
 func hanging(ctx context.Context, _ *pb.OwnRequest) (*pb.OwnReply, error) {
 	<-ctx.Done()
 	return nil, ctx.Err()
 }
 
-// slowly answers after a while.
+// slowly returns a handler that replies after d.
 func slowly(d time.Duration) func(context.Context, *pb.OwnRequest) (*pb.OwnReply, error) {
 	return func(ctx context.Context, r *pb.OwnRequest) (*pb.OwnReply, error) {
 		select {

@@ -19,7 +19,8 @@ import (
 	"github.com/starling-db/starling/test/memcluster"
 )
 
-// A get goes to as many owners as its level asks, for one copy and digests of the others.
+// A get contacts as many owners as its consistency level requires. It reads a full copy from one
+// and digests from the rest.
 func TestClientComparesCopies(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		nodes := startOwnNodes(t)
@@ -39,7 +40,7 @@ func TestClientComparesCopies(t *testing.T) {
 			{"a datacenter", []client.CallOption{client.R(client.LocalQuorum)}, byGet, 1, 0},
 			{"explain", []client.CallOption{client.WithExplain()}, byGet, 1, 0},
 		} {
-			for range 3 { // each of them is the one whose copy is asked for
+			for range 3 { // once per owner that could serve the full copy
 				nodes.forget()
 				got := value(t, c, test.opts...)
 				gets, copies, digests := nodes.asked(t)
@@ -54,7 +55,7 @@ func TestClientComparesCopies(t *testing.T) {
 	})
 }
 
-// Whatever is not as it should be brings an ordinary get.
+// A mismatch, error, timeout or malformed reply causes a fallback to a node-coordinated get.
 func TestDirectReadFallsBackToCoordinator(t *testing.T) {
 	for name, answer := range map[string]func(context.Context, *pb.OwnRequest) (*pb.OwnReply, error){
 		"another digest": func(_ context.Context, r *pb.OwnRequest) (*pb.OwnReply, error) {
@@ -93,7 +94,8 @@ func TestDirectReadFallsBackToCoordinator(t *testing.T) {
 	}
 }
 
-// A value that has expired by the clock of one of the owners is left to nodes, which go by the latest clock.
+// If a value has expired by the clock of any contacted owner, the client falls back to a
+// coordinator, which uses the latest clock.
 func TestClientComparesClocks(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		nodes := startOwnNodes(t)
@@ -117,7 +119,7 @@ func TestClientComparesClocks(t *testing.T) {
 	})
 }
 
-// While a partition moves a read needs quorums of two layouts: nodes see to that.
+// During a rebalance a read needs a quorum in both layouts, so a node must coordinate it.
 func TestNoDirectReadsDuringRebalance(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		nodes := startOwnNodes(t)
@@ -149,7 +151,8 @@ func TestNoDirectReadsDuringRebalance(t *testing.T) {
 	})
 }
 
-// While all is well the same owner sends its copy each time, and the same other one its digest.
+// In a healthy cluster, reads of a key always use the same owner for the full copy and the same
+// owner for the digest.
 func TestCopiesComeFromOneOwner(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		nodes := startOwnNodes(t)
@@ -179,7 +182,8 @@ func TestCopiesComeFromOneOwner(t *testing.T) {
 	})
 }
 
-// A node that refuses or doesn't know such calls is left alone for a while; others take its part.
+// The client temporarily avoids an owner that rejects or does not support client-coordinated reads,
+// and uses the other owners instead.
 func TestClientAsksOthersForCopies(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		unknown := func(context.Context, *pb.OwnRequest) (*pb.OwnReply, error) {
@@ -219,7 +223,7 @@ func TestClientAsksOthersForCopies(t *testing.T) {
 	})
 }
 
-// An owner that has too much to do is not the one that all reads of an item go to.
+// Reads of an item move away from an overloaded owner.
 func TestCopiesComeFromOthersThanTheBusyOwner(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		nodes := startOwnNodes(t)
@@ -243,7 +247,8 @@ func TestCopiesComeFromOthersThanTheBusyOwner(t *testing.T) {
 	})
 }
 
-// An error of an owner is not the caller's: an ordinary get tells how it is. A caller who gives up hears of that alone.
+// An owner's error is not returned to the caller; the client falls back to an ordinary get. A
+// canceled call reports only the cancellation.
 func TestDirectReadErrors(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		nodes := startOwnNodes(t)
@@ -264,7 +269,8 @@ func TestDirectReadErrors(t *testing.T) {
 	})
 }
 
-// Where most copies differ the client stops to compare them, for a while: it would cost more than it saves.
+// When most digests mismatch, the client temporarily stops coordinating reads, because the
+// fallbacks would cost more than direct reads save.
 func TestDirectReadBreakerOpens(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		nodes := startOwnNodes(t)
@@ -288,7 +294,7 @@ func TestDirectReadBreakerOpens(t *testing.T) {
 	})
 }
 
-// TestDirectReads reads what real nodes hold, while it changes.
+// TestDirectReads checks client-coordinated reads of a changing item against real nodes.
 func TestDirectReads(t *testing.T) {
 	cluster := testcluster.New(t, testcluster.Options{Nodes: 3, IgnoreUnrelatedGoroutines: true})
 	c := cluster.Client()

@@ -10,7 +10,8 @@ import (
 	"github.com/starling-db/starling/client"
 )
 
-// A value says until when it is there; from then on no read returns it, and the context of one replaces it.
+// A value reports its expiration time. After that time reads do not return it, but their context
+// still covers it.
 func TestTTL(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		cluster := start(t, 1)
@@ -42,7 +43,7 @@ func TestTTL(t *testing.T) {
 	})
 }
 
-// Of two siblings one expires: what is left is one value, for Resolvers too.
+// When one of two siblings expires, the item has a single value and the Resolver is not called.
 func TestTTLOfASibling(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		cluster := start(t, 1)
@@ -94,7 +95,7 @@ func TestTTLIsWholeMilliseconds(t *testing.T) {
 	})
 }
 
-// An item of a batch lives as long as it says, else as long as the call says.
+// A batch item's own TTL takes precedence over the call's.
 func TestTTLOfBatches(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := open(t, start(t, 1))
@@ -167,7 +168,7 @@ func TestTTLOfBuckets(t *testing.T) {
 	})
 }
 
-// Touch gives a value a new time to live, and says its own name when there is none.
+// Touch sets a new TTL. For a missing item it returns an error whose Op is "touch".
 func TestTouch(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		cluster := start(t, 1)

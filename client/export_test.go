@@ -4,7 +4,7 @@ import (
 	"math"
 )
 
-// WithoutSessions has a Client make every call by itself.
+// WithoutSessions makes c send every call as a unary RPC.
 func (c *Client) WithoutSessions() {
 	for _, addr := range c.discovery.route(routeTarget{}) {
 		if e, err := c.pool.getOrCreate(addr); err == nil {

@@ -17,7 +17,7 @@ func TestWaitersShareHeartbeats(t *testing.T) {
 		line, ctx := linear(t, c), within(t)
 		var waiters sync.WaitGroup
 		for range 50 {
-			// until ctx ends
+			// Each wait blocks until ctx is done.
 			waiters.Go(func() { _, _ = c.WaitChange(ctx, line, client.NewKey("k", ""), client.Dot{}) })
 		}
 		waiters.Wait()

@@ -16,16 +16,16 @@ import (
 	"google.golang.org/grpc/status"
 )
 
-// hedgeRig is a client of three nodes, none of which is there: what they would answer is up to the test.
+// hedgeRig is a client of three fake nodes whose replies the test controls.
 type hedgeRig struct {
 	*Client
 	nodes map[string]func(ctx context.Context) (string, error)
 
 	mu    sync.Mutex
-	asked []string // in the order in which they were
+	asked []string // addresses contacted, in order
 }
 
-// newHedgeRig makes a client that knows that gets usually take up to 5 ms, and has saved for some hedges.
+// newHedgeRig returns a client with a full hedge budget and a read latency estimate of 5 ms.
 func newHedgeRig(t *testing.T) *hedgeRig {
 	t.Helper()
 	o := defaultOptions()
@@ -45,8 +45,8 @@ func newHedgeRig(t *testing.T) *hedgeRig {
 	return &hedgeRig{Client: c, nodes: map[string]func(context.Context) (string, error){}}
 }
 
-// call makes a call of which the first node is a, the second b and the third c. How a node takes it
-// is in nodes; one that is not there answers at once.
+// call invokes op on the nodes a, b and c, in that order of preference. A node without a handler in
+// r.nodes replies immediately.
 func (r *hedgeRig) call(t *testing.T, op call) (string, error) {
 	t.Helper()
 	return invoke(t.Context(), r.Client, op, func(ctx context.Context, e *endpoint,
@@ -66,7 +66,7 @@ var hedgedGet = call{
 	target: routeTarget{seedsFirst: true},
 }
 
-// after answers after a while, unless the call ends before.
+// after returns a handler that replies after d, unless the call is canceled first.
 func after(d time.Duration, reply string, err error) func(context.Context) (string, error) {
 	return func(ctx context.Context) (string, error) {
 		select {
@@ -78,7 +78,7 @@ func after(d time.Duration, reply string, err error) func(context.Context) (stri
 	}
 }
 
-// gone is how a node fails that is not there.
+// gone is the error from an unreachable node.
 var gone = status.Error(codes.Unavailable, "gone")
 
 func TestHedge(t *testing.T) {
@@ -131,7 +131,7 @@ func TestHedge(t *testing.T) {
 	}
 }
 
-// The slow node has the whole call to answer, and is told when nobody waits for it any more.
+// The first attempt can still win after a hedge is sent. The losing attempt is canceled.
 func TestHedgeEndsTheLoser(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r := newHedgeRig(t)
@@ -152,7 +152,7 @@ func TestHedgeEndsTheLoser(t *testing.T) {
 	})
 }
 
-// The error of a call whose hedge failed too tells that both were asked.
+// If the hedge also fails, the error counts both attempts.
 func TestHedgeCountsAsATry(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r := newHedgeRig(t)
@@ -167,20 +167,20 @@ func TestHedgeCountsAsATry(t *testing.T) {
 	})
 }
 
-// What may be hedged is only what is said to be; and of that a share.
+// Only calls that allow hedging are hedged, and only up to the configured fraction.
 func TestHedgeBudget(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r := newHedgeRig(t)
 		count := func(op call, n int) (second int) {
 			r.asked = nil
 			for range n {
-				// Slow now and then is no reason to be set aside.
+				// Model an occasional slow reply, which does not get a node ejected.
 				r.nodes["a"] = after(40*time.Millisecond, "of a", nil)
 				r.nodes["b"] = after(time.Millisecond, "of b", nil)
 				if _, err := r.call(t, op); err != nil {
 					t.Fatal(err)
 				}
-				// The times stay what they are where nothing is wrong.
+				// Reset the latency estimates and outlier state to those of healthy nodes.
 				for _, addr := range r.discovery.seeds {
 					e, _ := r.pool.getOrCreate(addr)
 					e.mu.Lock()
@@ -212,7 +212,7 @@ func TestHedgeBudget(t *testing.T) {
 		if n := count(hedgedGet, 20); n != 0 {
 			t.Errorf("%d hedges with a share of 0", n)
 		}
-		// Who has many retries to make has no calls to spare.
+		// A client that has exhausted its retry budget does not hedge.
 		r.hedges.maxHedgeFraction, r.retryBudget.tokensSpent = DefaultHedgeShare, maxRetryBurst
 		if n := count(hedgedGet, 5); n != 0 {
 			t.Errorf("%d hedges while tries fail", n)
@@ -220,7 +220,7 @@ func TestHedgeBudget(t *testing.T) {
 	})
 }
 
-// Nothing is sent twice to where it would do no good.
+// A call is not hedged unless another healthy node is available.
 func TestHedgeNeedsAnotherNode(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r := newHedgeRig(t)
@@ -266,7 +266,7 @@ func TestHedgeDelay(t *testing.T) {
 	}
 }
 
-// The estimate stays near the truth, and follows it when it changes.
+// The estimate stays close to the true p95, and tracks changes in the distribution.
 func TestQuantile(t *testing.T) {
 	rng := rand.New(rand.NewPCG(1, 2))
 	var q p95Estimator
@@ -278,7 +278,7 @@ func TestQuantile(t *testing.T) {
 				sum += q.value
 			}
 		}
-		// 95 of 100 times of an exponential distribution are below three times its mean.
+		// The p95 of an exponential distribution is about three times its mean.
 		if got := sum / 2000; got < 2*mean || got > 4*mean {
 			t.Errorf("on average %v where the mean is %v", got, mean)
 		}

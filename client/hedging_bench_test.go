@@ -12,8 +12,8 @@ import (
 	"github.com/starling-db/starling/test/memcluster"
 )
 
-// BenchmarkHedging is one caller of three nodes, each of which takes 40 ms over one get in fifty.
-// Run it with -benchtime 3000x; extra is the share of gets that were sent twice.
+// BenchmarkHedging runs one caller against three nodes that delay 2% of gets by 40 ms. Run it with
+// -benchtime 3000x. The "extra" metric is the share of gets that were hedged.
 func BenchmarkHedging(b *testing.B) {
 	cluster := memcluster.Start(b, 3)
 	for _, share := range []float64{0, client.DefaultHedgeShare} {
@@ -32,7 +32,7 @@ func BenchmarkHedging(b *testing.B) {
 				return time.Since(begun)
 			}
 			for range 200 {
-				read() // so that it is known what is usual
+				read() // warm up the latency estimates
 			}
 			cluster.Intercept(func(ctx context.Context, method string, _ any) error {
 				if method == "Get" && rand.IntN(50) == 0 {

@@ -8,8 +8,8 @@ import (
 	"github.com/starling-db/starling/client"
 )
 
-// One owner is slow, but not so slow that it is given up: some reads go to a second owner meanwhile. Nothing is ever
-// tried again here, so what the nodes see beyond the calls are hedges.
+// When one owner is slow, but not slow enough to be abandoned, some reads are hedged to a second
+// owner. Retries are disabled, so every extra request is a hedge.
 func TestReadsAreHedged(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		cluster := start(t, 3)
@@ -23,7 +23,7 @@ func TestReadsAreHedged(t *testing.T) {
 			return n
 		}
 		cluster.Intercept(answersAfter(time.Millisecond))
-		for range 150 { // so that it is known what is usual
+		for range 150 { // warm up the latency estimates
 			get(t, c, key)
 			get(t, without, key)
 		}

@@ -44,7 +44,7 @@ func startNamed(t *testing.T, name string, n int, old bool) (*memcluster.Cluster
 	return cluster, cluster.Dial
 }
 
-// switchboard is a network in which addresses change hands.
+// switchboard is a fake network in which an address can be reassigned to another node.
 type switchboard struct {
 	mu       sync.Mutex
 	fallback dialFunc

@@ -7,14 +7,15 @@ import (
 	"testing"
 )
 
-// saved is what a program may keep in a file or send to another.
+// saved holds the client types that an application may persist or send to another process.
 type saved struct {
 	Context   Context
 	RequestID RequestID
 	Level     Level
 }
 
-// What identifies a write survives JSON, and what earlier releases wrote is still read.
+// Contexts, request IDs and levels round-trip through JSON, and the encodings of earlier releases
+// still decode.
 func TestJSON(t *testing.T) {
 	id := RequestID{1, 2, 3, 4, 5, 6, 0x70, 8, 0x80}
 	want := saved{ContextFromBytes([]byte("\x01seen\xff")), id, LocalQuorum}
@@ -48,7 +49,8 @@ func TestJSON(t *testing.T) {
 	}
 }
 
-// A program's test makes an error of a reason alone.
+// An Error with only Reason set, as an application's test might build, matches the right sentinel
+// errors.
 func TestErrorsMadeByHand(t *testing.T) {
 	var err error = &Error{Reason: "QUORUM_UNAVAILABLE"}
 	if !errors.Is(err, ErrQuorum) || !errors.Is(err, ErrUnavailable) || errors.Is(err, ErrOutcomeUnknown) {

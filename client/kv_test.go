@@ -60,7 +60,7 @@ func TestSiblingsAreResolvedByTheirContext(t *testing.T) {
 		if _, err := r.Value(); !errors.Is(err, client.ErrSiblings) {
 			t.Fatal(err)
 		}
-		// The context survives its text form.
+		// The context round-trips through its text form.
 		context, err := client.ParseContext(r.Context.String())
 		if err != nil {
 			t.Fatal(err)
@@ -107,7 +107,7 @@ func TestBatches(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		cluster := start(t, 2)
 		c := open(t, cluster)
-		const n = 2500 // more than one request to each node may hold
+		const n = 2500 // needs more than one request per node
 		items := make([]client.PutItem, n)
 		keys := make([]client.Key, n)
 		for i := range items {

@@ -2,7 +2,8 @@ package client
 
 import "testing"
 
-// TestCountsAreNotCutOff: 2^32 + 1 replicas must not become one.
+// TestCountsAreNotCutOff checks that a replica count of 2^32 + 1 saturates instead of wrapping to
+// 1.
 func TestCountsAreNotCutOff(t *testing.T) {
 	const many = 1<<32 + 1
 	change := RingChange{N: many, Datacenters: Datacenters{"eu": many}}.proto()
@@ -15,7 +16,8 @@ func TestCountsAreNotCutOff(t *testing.T) {
 	}
 }
 
-// TestRequiredOwners has each kind of level, the call's and the bucket's, for three owners.
+// TestRequiredOwners covers combinations of per-call and bucket consistency levels with three
+// owners.
 func TestRequiredOwners(t *testing.T) {
 	for _, test := range []struct {
 		call, bucket Level

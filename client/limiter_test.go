@@ -13,7 +13,7 @@ import (
 	"github.com/starling-db/starling/client"
 )
 
-// Of many calls that come at once no more are sent than nodes may be able to do; the others wait.
+// In a burst, calls beyond the adaptive concurrency limit wait in the client.
 func TestCallsWaitAtConcurrencyLimit(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		cluster := start(t, 1)
@@ -46,7 +46,7 @@ func TestCallsWaitAtConcurrencyLimit(t *testing.T) {
 	})
 }
 
-// A call whose turn does not come was not sent, and says so.
+// A call that times out while waiting at the concurrency limit reports that it was not sent.
 func TestConcurrencyLimitTimeout(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		cluster := start(t, 1)

@@ -15,7 +15,7 @@ import (
 
 func TestMain(m *testing.M) { goleak.VerifyTestMain(tests{m}) }
 
-// tests ends what the examples share before it is looked for what is left.
+// tests wraps testing.M to stop the examples' shared cluster before goleak checks for leaks.
 type tests struct{ *testing.M }
 
 func (t tests) Run() int {
@@ -29,13 +29,13 @@ func (t tests) Run() int {
 
 const bucket = "default"
 
-// start starts a cluster of n nodes in memory, for a test in a bubble of testing/synctest.
+// start starts an in-memory cluster of n nodes, for use in a synctest bubble.
 func start(t *testing.T, n int) *memcluster.Cluster {
 	t.Helper()
 	return memcluster.Start(t, n)
 }
 
-// open opens a client of all nodes of a cluster, and closes it with the test.
+// open opens a client seeded with all nodes of the cluster, and closes it when the test ends.
 func open(t *testing.T, cluster *memcluster.Cluster, opts ...client.Option) *client.Client {
 	t.Helper()
 	c, err := client.Open(t.Context(), cluster.Addrs(),
@@ -69,7 +69,7 @@ func get(t *testing.T, c *client.Client, key client.Key) *client.Result {
 	return r
 }
 
-// answersAfter has a node take so much time over each Get and Put.
+// answersAfter returns an interceptor that delays each Get and Put by d.
 func answersAfter(d time.Duration) memcluster.Intercept {
 	return func(ctx context.Context, method string, _ any) error {
 		if method == "Get" || method == "Put" {
@@ -82,7 +82,7 @@ func answersAfter(d time.Duration) memcluster.Intercept {
 	}
 }
 
-// within bounds what a test waits for.
+// within returns a context that times out after 10 seconds.
 func within(t *testing.T) context.Context {
 	t.Helper()
 	ctx, cancel := context.WithTimeout(t.Context(), 10*time.Second)

@@ -14,7 +14,7 @@ import (
 	"google.golang.org/grpc/codes"
 )
 
-// record notes what a Tracer is told, a line each.
+// record logs Tracer callbacks, one line per event.
 type record struct {
 	mu    sync.Mutex
 	lines []string
@@ -46,7 +46,7 @@ func (r *record) tracer() Tracer {
 	}
 }
 
-// Each request to a node is seen, also one whose answer came too late, and before the end of its call.
+// The Tracer sees every attempt, including the loser of a hedge, before the call ends.
 func TestHedgesAreObserved(t *testing.T) {
 	const ms = time.Millisecond
 	type nodes = map[string]func(context.Context) (string, error)
@@ -93,7 +93,7 @@ func TestHedgesAreObserved(t *testing.T) {
 	}
 }
 
-// Without a Tracer a call costs no memory to be watched.
+// Observing a call does not allocate if no Tracer is set.
 func TestObservingAllocatesNothing(t *testing.T) {
 	c, op := new(Client), hedgedGet
 	n := testing.AllocsPerRun(1000, func() {

@@ -38,7 +38,7 @@ func TestDialWith(t *testing.T) {
 	})
 }
 
-// A call ends at the first of its bounds, and the server is told.
+// A call ends at its earliest deadline, which is propagated to the server.
 func TestTimeouts(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		cluster := start(t, 1)
@@ -118,7 +118,7 @@ func TestRandomFrom(t *testing.T) {
 	})
 }
 
-// What a call says reaches the server.
+// Call options are sent to the server.
 func TestOptionsAreSent(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		cluster := start(t, 1)
@@ -172,7 +172,7 @@ func TestOptionsAreSent(t *testing.T) {
 	})
 }
 
-// Who can't connect reads why, and what to do if the address is wrong.
+// A connection error includes the cause, and the expected format if the address is malformed.
 func TestCannotConnect(t *testing.T) {
 	for _, test := range []struct{ dialled, want string }{
 		{"dial tcp 10.0.0.1:7400: connect: connection refused",
@@ -234,11 +234,11 @@ func TestItemsEndWithAnError(t *testing.T) {
 		t.Errorf("%d items, %d errors", n, failures)
 	}
 	for range client.Items(pages) {
-		break // must not go on with the next item: that would panic
+		break // the iterator would panic if it yielded another item
 	}
 }
 
-// A node that was set aside for being slow is asked by nobody but the client itself, until it is quick again.
+// A node ejected for being slow receives only the client's probes until it recovers.
 func TestSlowNodesAreProbed(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		cluster := start(t, 3)
@@ -246,12 +246,12 @@ func TestSlowNodesAreProbed(t *testing.T) {
 		key := client.NewKey("k", "")
 		cluster.Intercept(answersAfter(time.Millisecond))
 		for range 30 {
-			get(t, c, key) // so that it is known what is usual
+			get(t, c, key) // warm up the latency estimates
 		}
 		slow := cluster.Owners(t, key.Partition)[0]
 		slow.Intercept(answersAfter(400 * time.Millisecond))
 		deadline := time.Now().Add(30 * time.Second)
-		for idle := 0; idle < 9; idle++ { // all owners would have had their turns
+		for idle := 0; idle < 9; idle++ { // enough to rotate through all owners
 			before := slow.Calls("Get")
 			get(t, c, key)
 			if slow.Calls("Get") != before {

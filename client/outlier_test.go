@@ -17,13 +17,13 @@ func TestSlowNodeIsEjected(t *testing.T) {
 	if s.ejected {
 		t.Fatal("set aside for slow answers that were not in a row")
 	}
-	now = now.Add(slowThreshold(usual) + 1) // the next call has begun after that answer
+	now = now.Add(slowThreshold(usual) + 1) // the next call starts after that reply
 	s.recordLatency(slowThreshold(usual)+1, usual, now)
 	if !s.ejected || s.nextProbeAt != now.Add(minProbeDelay) {
 		t.Fatalf("%+v", s)
 	}
 
-	// It stays aside while trying it out shows it slow, ever longer.
+	// The node stays ejected while probes are slow, and the probe delay backs off exponentially.
 	for _, pause := range []time.Duration{2, 4, 8, 16, 30, 30} {
 		now = s.nextProbeAt
 		if s.onProbe(false, now); !s.ejected || s.nextProbeAt != now.Add(pause*time.Second) {
@@ -35,7 +35,7 @@ func TestSlowNodeIsEjected(t *testing.T) {
 		t.Fatalf("%+v", s)
 	}
 
-	// A relapse goes on where it was, a new trouble later begins anew.
+	// An ejection soon after recovery keeps the backoff. A later one resets it.
 	now = now.Add(probeDelayResetWindow)
 	slowly(&s, now)
 	if s.nextProbeAt != now.Add(maxProbeDelay) {
@@ -67,7 +67,7 @@ func TestShortPauseCountsOnce(t *testing.T) {
 
 func TestBusyNodeThatStaysSlowIsEjected(t *testing.T) {
 	var s outlierState
-	for ms := range int64(61) { // an answer comes each millisecond, and each has taken 60
+	for ms := range int64(61) { // one reply per millisecond, each with 60 ms latency
 		if s.recordLatency(60*time.Millisecond, usual, time.UnixMilli(ms)); s.ejected != (ms == 60) {
 			t.Fatalf("after %d ms set aside is %v", ms, s.ejected)
 		}
@@ -86,7 +86,7 @@ func TestUniformLatencyEjectsNoNode(t *testing.T) {
 	for range 100 {
 		s.recordLatency(time.Second, 300*time.Millisecond, now)
 		s.recordLatency(minSlowThreshold, time.Millisecond, now)
-		s.recordLatency(time.Minute, 0, now) // nothing to compare with
+		s.recordLatency(time.Minute, 0, now) // no baseline latency
 	}
 	if s.ejected {
 		t.Error("set aside")

@@ -16,10 +16,10 @@ import (
 	pb "github.com/starling-db/starling/proto/starling/v1"
 )
 
-// stored is more than fits on one page of a server unless asked.
+// stored is an item count that exceeds the server's default page size.
 const stored = 1050
 
-// fill stores items in one partition key, sort keys 0000 to 1049.
+// fill writes items with sort keys 0000 to 1049 under one partition key.
 func fill(t *testing.T, c *client.Client) {
 	t.Helper()
 	items := make([]client.PutItem, stored)
@@ -101,7 +101,7 @@ func TestScanSurvivesBrokenStreams(t *testing.T) {
 		fill(t, c)
 		var pages atomic.Int32
 		cluster.InterceptReplies(func(_ context.Context, method string, _ any) error {
-			// The first page after a break may be an empty one that has come before.
+			// After the stream breaks, the first page may repeat an earlier empty page.
 			if method == "Scan" && pages.Add(1)%3 == 0 {
 				return status.Error(codes.Unavailable, "the node is gone")
 			}
@@ -147,7 +147,7 @@ func TestScanLimitAndResume(t *testing.T) {
 			t.Fatalf("%d items behind the token", n)
 		}
 		n, token = 0, nil
-		for calls := 0; calls == 0 || token != nil; calls++ { // a page a call
+		for calls := 0; calls == 0 || token != nil; calls++ { // one page per call
 			from := token
 			token = nil
 			for page, err := range c.Scan(t.Context(), bucket, client.ScanOptions{Resume: from}) {
@@ -169,7 +169,7 @@ func TestScanLimitAndResume(t *testing.T) {
 	})
 }
 
-// Whoever stops reading leaves nothing behind: goleak looks after that.
+// Breaking out of a scan must not leak goroutines. TestMain checks this with goleak.
 func TestScanIsLeftEarly(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := open(t, start(t, 1))

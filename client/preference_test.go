@@ -8,8 +8,9 @@ import (
 	"github.com/starling-db/starling/ring"
 )
 
-// While partitions move, and while they are cut as well, a call goes to the owners of both layouts:
-// first those of both. A map from before the move names the old ones.
+// During a rebalance, with or without a partition split, calls are routed to the owners in either
+// layout, preferring nodes that are owners in both. A ring from before the rebalance routes to the
+// old owners.
 func TestRoutesDuringRebalance(t *testing.T) {
 	var members []ring.Member
 	known := &topology{nodesByID: map[ring.NodeID]nodeRoute{},

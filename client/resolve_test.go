@@ -11,7 +11,7 @@ import (
 	"github.com/starling-db/starling/client"
 )
 
-// union merges sets of words that are divided by blanks.
+// union merges sets of space-separated words.
 var union = client.MergeValues(func(a, b []byte) ([]byte, error) {
 	words := append(strings.Fields(string(a)), strings.Fields(string(b))...)
 	slices.Sort(words)
@@ -20,10 +20,10 @@ var union = client.MergeValues(func(a, b []byte) ([]byte, error) {
 
 var errStuck = errors.New("nobody can merge this")
 
-// stuck resolves nothing.
+// stuck is a Resolver that always fails.
 func stuck(client.Key, []client.Version) ([]byte, error) { return nil, errStuck }
 
-// gone takes whatever has siblings for deleted.
+// gone is a Resolver that resolves any siblings to a delete.
 func gone(client.Key, []client.Version) ([]byte, error) { return nil, client.ErrDelete }
 
 func TestGetResolves(t *testing.T) {
@@ -46,7 +46,7 @@ func TestGetResolves(t *testing.T) {
 			r.Siblings() {
 			t.Fatalf("%+v", r)
 		}
-		// A read writes nothing, and a call may do without.
+		// A read does not write back the resolved value, and a call can disable the Resolver.
 		raw, err := c.Get(t.Context(), bucket, key, client.WithResolver(nil))
 		if err != nil || !raw.Siblings() || raw.Resolved != nil {
 			t.Fatalf("%+v, %v", raw, err)
@@ -79,7 +79,7 @@ func TestGetDoesNotResolve(t *testing.T) {
 	})
 }
 
-// What a Resolver does with its argument is its own affair.
+// A Resolver may reorder its argument without affecting Result.Resolved.
 func TestResolverOwnsItsArgument(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := open(t, start(t, 1))
@@ -100,7 +100,8 @@ func TestResolverOwnsItsArgument(t *testing.T) {
 	})
 }
 
-// ranged are items of one partition key: one, two or three values at sort keys 1, 2 and 3.
+// ranged writes three items under one partition key and returns their keys. The item with sort key
+// n has n concurrent values.
 func ranged(t *testing.T, c *client.Client) (keys []client.Key) {
 	t.Helper()
 	for _, sort := range []string{"1", "2", "3"} {
@@ -112,7 +113,7 @@ func ranged(t *testing.T, c *client.Client) (keys []client.Key) {
 	return keys
 }
 
-// choosy merges two siblings, deletes three.
+// choosy is a Resolver that merges two siblings and resolves three to a delete.
 func choosy(key client.Key, siblings []client.Version) ([]byte, error) {
 	if len(siblings) == 3 {
 		return gone(key, siblings)
@@ -167,11 +168,11 @@ func TestPagesResolve(t *testing.T) {
 			if v, err := items[1].Value(); err != nil || string(v) != "x xx" {
 				t.Fatalf("%s: %q, %v", what, v, err)
 			}
-			// Nothing takes the place of an item that was left out.
+			// An item that resolves to a delete is omitted, but still counts toward the limit.
 			if items = read(what, 3, choosy); len(items) != 2 {
 				t.Fatalf("%s: %+v", what, items)
 			}
-			// One item that nobody can resolve does not end the whole.
+			// An unresolvable item does not end the iteration.
 			items = read(what, 0, stuck)
 			if len(items) != 3 || items[0].Unresolved != nil || !items[2].Siblings() {
 				t.Fatalf("%s: %+v", what, items)
@@ -184,7 +185,7 @@ func TestPagesResolve(t *testing.T) {
 				t.Fatalf("%s: %v of %+v", what, err, items)
 			}
 		}
-		// Where there are no values there is nothing to resolve.
+		// A keys-only scan has no values to resolve.
 		for item, err := range client.Items(
 			c.Scan(t.Context(), bucket, client.ScanOptions{KeysOnly: true}, client.WithResolver(stuck)),
 		) {

@@ -49,7 +49,7 @@ func TestRestoreCluster(t *testing.T) {
 		}, "default", "default"))
 		r := client.ClusterRestoreRequest{Apply: true}
 
-		// One bucket that is in the way prevents all changes.
+		// A single conflicting bucket prevents all changes.
 		_, _, err = c.CreateBucket(ctx, client.Bucket{Name: "drill-bits"})
 		noError(t, err)
 		if _, err := c.RestoreCluster(ctx, r); !errors.Is(err, client.ErrBucketExists) ||

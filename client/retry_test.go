@@ -23,7 +23,7 @@ func TestErrorsOfServers(t *testing.T) {
 		reason  pb.Reason
 		code    codes.Code
 		matches []error
-		// tries of a put in a cluster of three nodes.
+		// tries is the expected number of attempts for a put in a three-node cluster.
 		tries int
 	}{
 		{pb.Reason_REASON_INVALID_ARGUMENT, codes.InvalidArgument, []error{client.ErrInvalidArgument}, 1},
@@ -73,7 +73,7 @@ func TestErrorsOfServers(t *testing.T) {
 	})
 }
 
-// A reply that gets lost is the case that request ids are for.
+// The request ID deduplicates a retry after a lost reply.
 func TestRetryAfterALostReply(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		cluster := start(t, 3)
@@ -91,7 +91,7 @@ func TestRetryAfterALostReply(t *testing.T) {
 			return nil
 		})
 		first.InterceptReplies(func(context.Context, string, any) error {
-			time.Sleep(time.Millisecond) // until all owners have it: one that has not would write it anew
+			time.Sleep(time.Millisecond) // replicate first, or the retry creates a new version
 			return status.Error(codes.Unavailable, "lost")
 		})
 		w := put(t, c, key, "once")
@@ -104,7 +104,7 @@ func TestRetryAfterALostReply(t *testing.T) {
 		if r := get(t, c, key); len(r.Versions) != 1 {
 			t.Fatalf("%+v", r)
 		}
-		// So is a batch.
+		// Retried batches are deduplicated too.
 		for _, o := range c.BatchPut(t.Context(), bucket, []client.PutItem{{
 			Key: key, Value: []byte("twice"), Context: w.Context,
 		}}) {
@@ -115,7 +115,7 @@ func TestRetryAfterALostReply(t *testing.T) {
 	})
 }
 
-// What an earlier try may have done, a later refusal can't take back.
+// If an attempt may have been applied, the outcome stays unknown even if a later one is rejected.
 func TestRefusalAfterAnUncertainTry(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		cluster := start(t, 3)
@@ -143,7 +143,7 @@ func TestRefusalAfterAnUncertainTry(t *testing.T) {
 				t.Fatal(o.Err)
 			}
 		}
-		// A read has no outcome to be unsure of.
+		// A read never has an unknown outcome.
 		cluster.Intercept(func(_ context.Context, method string, _ any) error {
 			return memcluster.Fault(codes.Unavailable, pb.Reason_REASON_QUORUM_NOT_REACHED, "too few", 2, 1, 3)
 		})
@@ -154,7 +154,8 @@ func TestRefusalAfterAnUncertainTry(t *testing.T) {
 	})
 }
 
-// A linear bucket refuses a request id once for all its tries, so nothing is uncertain then.
+// In a linearizable bucket, a failed condition applies to all attempts with that request ID, so the
+// outcome is known.
 func TestRefusedConditionAfterAnUncertainTry(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		cluster := start(t, 3)
@@ -178,7 +179,7 @@ func TestRefusedConditionAfterAnUncertainTry(t *testing.T) {
 	})
 }
 
-// A batch reports each item by itself, though the items share requests and tries.
+// Each item of a batch has its own outcome, although the items share requests and attempts.
 func TestBatchOutcomesAreSeparate(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		cluster := start(t, 1)
@@ -220,7 +221,8 @@ func TestBatchOutcomesAreSeparate(t *testing.T) {
 	})
 }
 
-// What a response has no room for is asked for again, more often than tries or their budget would allow.
+// Items that do not fit in a response are requested again, without counting against MaxTries or the
+// retry budget.
 func TestBatchGetOfManyResponses(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		cluster := start(t, 1)
@@ -249,7 +251,7 @@ func TestBatchGetOfManyResponses(t *testing.T) {
 		if calls := cluster.Nodes[0].Calls("BatchGet"); calls != len(keys) {
 			t.Errorf("%d requests", calls)
 		}
-		// Without progress the tries are used up.
+		// Requests that make no progress do count against MaxTries.
 		before := cluster.Nodes[0].Calls("BatchGet")
 		cluster.Intercept(func(_ context.Context, method string, _ any) error {
 			return memcluster.Fault(codes.ResourceExhausted, pb.Reason_REASON_OVERLOADED, "busy")
@@ -265,7 +267,7 @@ func TestBatchGetOfManyResponses(t *testing.T) {
 	})
 }
 
-// With the default timeout a node that hangs costs no more than a moment.
+// With the default timeout, a hung node delays a call only briefly.
 func TestHangingNodeCostsLittle(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		cluster := start(t, 3)
@@ -283,7 +285,7 @@ func TestHangingNodeCostsLittle(t *testing.T) {
 			if err := do(c); err != nil {
 				t.Fatalf("%s: %v", name, err)
 			}
-			if took := time.Since(begun); took > 1500*time.Millisecond { // half of what is left would be 7.5 s
+			if took := time.Since(begun); took > 1500*time.Millisecond { // half the remaining time would be 7.5 s
 				t.Errorf("%s took %v", name, took)
 			}
 		}
@@ -335,7 +337,8 @@ func hang(ctx context.Context, method string, _ any) error {
 	return ctx.Err()
 }
 
-// A bucket may be unknown for a moment to nodes that were not asked when it was made.
+// The client retries an unknown-bucket error for a bucket that it has just created, because other
+// nodes may not have learned of the bucket yet.
 func TestRecentlyCreatedBucket(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		cluster := start(t, 1)

@@ -22,7 +22,7 @@ func TestWritesGoToTheFirstOwnerAndReadsToAll(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		cluster := start(t, 4)
 		c := open(t, cluster)
-		for i := range 20 { // until it knows that these nodes show it no copies to compare
+		for i := range 20 { // let the client learn that these nodes do not serve direct reads
 			get(t, c, client.NewKey(fmt.Sprint(i), ""))
 		}
 		for i := range 40 {
@@ -85,7 +85,8 @@ func TestFailover(t *testing.T) {
 		owners[1].Stop()
 		put(t, c, key, "after two", client.W(client.One))
 		owners[2].Stop()
-		// What was never sent is not uncertain; a connection that breaks under a call is.
+		// The outcome is unknown if the connection breaks mid-call, but not if the call was never
+		// sent.
 		deadline := time.Now().Add(10 * time.Second)
 		for {
 			_, err := c.Put(t.Context(), bucket, key, nil)
@@ -102,14 +103,14 @@ func TestFailover(t *testing.T) {
 	})
 }
 
-// A node that can't be reached costs no call, however many begin with it at the same moment: a try
-// that was never sent is no load.
+// An unreachable node causes no call to fail, however many try it concurrently. Unsent attempts add
+// no load, so they do not consume the retry budget.
 func TestFailoverOfManyCallsAtOnce(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		cluster := start(t, 3)
 		c := open(t, cluster, client.DialWith(func(ctx context.Context, addr string) (net.Conn, error) {
 			select {
-			case <-time.After(time.Millisecond): // so that all calls have begun when the first one learns of it
+			case <-time.After(time.Millisecond): // let all calls start before the first dial fails
 				return cluster.Dial(ctx, addr)
 			case <-ctx.Done():
 				return nil, ctx.Err()
@@ -169,7 +170,7 @@ func TestOpen(t *testing.T) {
 	})
 }
 
-// The nodes that gossip has found since Open are used, the addresses given to Open being gone.
+// The client uses nodes discovered from the ring after the seed passed to Open has stopped.
 func TestRingIsRefreshed(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		cluster := start(t, 3)
@@ -198,7 +199,7 @@ func TestRingIsRefreshed(t *testing.T) {
 	})
 }
 
-// A node that is cut off from the others takes itself for the only live one. Calls must not go by that.
+// A partitioned node reports all other nodes as dead. The client must not route by that view.
 func TestPartitionedNodeIsAvoided(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		cluster := start(t, 5)
@@ -224,7 +225,7 @@ func TestPartitionedNodeIsAvoided(t *testing.T) {
 			put(t, c, client.NewKey(fmt.Sprint("k", i), ""), "v")
 			time.Sleep(10 * time.Millisecond)
 		}
-		if n := cut.Calls("Put"); n > 500 { // it is as good an owner as each other
+		if n := cut.Calls("Put"); n > 500 { // it should get only its usual share
 			t.Errorf("it took %d of 1000 puts", n)
 		}
 	})

@@ -13,8 +13,8 @@ import (
 	"github.com/starling-db/starling/internal/testcluster"
 )
 
-// BenchmarkGet and BenchmarkPut are 64 callers of one node in this process, over a session and by
-// themselves. cpu-µs/op is the processor time of both sides.
+// BenchmarkGet and BenchmarkPut run 64 callers against one in-process node, over a session and as
+// unary RPCs. cpu-µs/op is the combined CPU time of client and server.
 func BenchmarkGet(b *testing.B) {
 	benchmark(b, func(b *testing.B, c *client.Client, key client.Key, _ *client.Context) error {
 		_, err := c.Get(b.Context(), bucket, key)
@@ -63,7 +63,7 @@ func benchmark(b *testing.B, call func(b *testing.B, c *client.Client, key clien
 	}
 }
 
-// cpuTime is what this process has used.
+// cpuTime returns the CPU time that this process has used.
 func cpuTime(b *testing.B) time.Duration {
 	var u syscall.Rusage
 	if err := syscall.Getrusage(syscall.RUSAGE_SELF, &u); err != nil {

@@ -20,11 +20,12 @@ import (
 	pb "github.com/starling-db/starling/proto/starling/v1"
 )
 
-// scripted is a node whose sessions do what a test says. A session of which the test says nothing answers every call.
+// scripted is a fake node that runs one script per session. A session without a script answers
+// every call.
 type scripted struct {
 	pb.UnimplementedKVServer
 	script chan func(*serverSide) error
-	alone  atomic.Int32 // gets that came by themselves
+	alone  atomic.Int32 // number of unary gets
 }
 
 func (n *scripted) Get(_ context.Context, r *pb.GetRequest) (*pb.GetResponse, error) {
@@ -38,7 +39,7 @@ type serverSide struct {
 	waiting []*pb.SessionRequest
 }
 
-// next is the next call, and how many others came in its frame behind it.
+// next returns the next call and the number of calls that follow it in the same frame.
 func (s *serverSide) next() (call *pb.SessionRequest, behind int, err error) {
 	for len(s.waiting) == 0 {
 		frame, err := s.Recv()
@@ -52,7 +53,7 @@ func (s *serverSide) next() (call *pb.SessionRequest, behind int, err error) {
 	return call, len(s.waiting), nil
 }
 
-// answer sends what a node would: the key of a get as the context of its reply.
+// answer replies to the gets in one frame, echoing each key as the reply's context.
 func (s *serverSide) answer(calls ...*pb.SessionRequest) error {
 	frame := &pb.SessionReplies{}
 	for _, c := range calls {
@@ -63,7 +64,7 @@ func (s *serverSide) answer(calls ...*pb.SessionRequest) error {
 	return s.Send(frame)
 }
 
-// serveAll answers every call until the client goes.
+// serveAll answers every call until the client disconnects.
 func (s *serverSide) serveAll() error {
 	for {
 		call, _, err := s.next()
@@ -76,7 +77,7 @@ func (s *serverSide) serveAll() error {
 	}
 }
 
-// ignoreFirst never answers the first call, and says when it has come.
+// ignoreFirst returns a script that signals came on the first call and answers only later calls.
 func ignoreFirst(came chan<- bool) func(*serverSide) error {
 	return func(s *serverSide) error {
 		if _, _, err := s.next(); err != nil {
@@ -97,14 +98,14 @@ func (n *scripted) Session(st grpc.BidiStreamingServer[pb.SessionRequests, pb.Se
 	}
 }
 
-// rig is a client's side of the sessions with a scripted node.
+// rig is the client side of a session with a scripted node.
 type rig struct {
 	*endpoint
 	*session
 	t    *testing.T
 	node *scripted
 	all  sync.WaitGroup
-	// gate, unless nil, holds back the opening of sessions until it is closed.
+	// gate, if not nil, blocks new sessions until it is closed.
 	gate chan struct{}
 }
 
@@ -160,7 +161,7 @@ func (r *rig) get(ctx context.Context, key string) (*pb.SessionReply, error) {
 	return r.do(ctx, newSessionCall(fieldGet, m, proto.Size(m)))
 }
 
-// testPatience is how long a test waits for what must come. It is generous: the machine may be busy.
+// testPatience is the timeout for expected events. It is long because the machine may be loaded.
 const testPatience = time.Minute
 
 // wantGet makes a call that must succeed.
@@ -184,7 +185,7 @@ func wantFailed(t *testing.T, err error, code codes.Code, reason string, sent bo
 	}
 }
 
-// waiting is how many calls wait and are under way.
+// sizes returns the number of queued and in-flight calls.
 func (r *rig) sizes() (queued, pending int) {
 	r.session.mu.Lock()
 	defer r.session.mu.Unlock()
@@ -200,7 +201,7 @@ func (r *rig) eventually(what string, cond func() bool) {
 	}
 }
 
-// crowd makes n calls at once, and returns what collects their errors.
+// crowd starts n concurrent gets. The returned function waits for them and returns their errors.
 func (r *rig) crowd(ctx context.Context, n int) (wait func() []error) {
 	errs := make([]error, n)
 	var wg sync.WaitGroup

@@ -21,7 +21,7 @@ import (
 	pb "github.com/starling-db/starling/proto/starling/v1"
 )
 
-// Whatever the order of the replies, and whatever else the node says, each call gets its own.
+// Each call gets its own reply, despite reordered, duplicate and unsolicited replies.
 func TestSessionMatchesReplies(t *testing.T) {
 	const n = 50
 	r := newRig(t, func(s *serverSide) error {
@@ -51,7 +51,7 @@ func TestSessionMatchesReplies(t *testing.T) {
 	r.wantGet("one more")
 }
 
-// What waits goes in one frame, as much as fits.
+// Queued calls are batched into one frame if they fit.
 func TestSessionFillsFrames(t *testing.T) {
 	const n = 100
 	var behind []int
@@ -82,7 +82,7 @@ func TestSessionFillsFrames(t *testing.T) {
 	}
 }
 
-// Frames are what the protocol says they are: it is the code generated from it that decodes them.
+// The session's custom frame encoding must decode with the generated protobuf code.
 func TestSessionFrameIsProtobuf(t *testing.T) { synctest.Test(t, testSessionFrameIsProtobuf) }
 
 func testSessionFrameIsProtobuf(t *testing.T) {
@@ -154,7 +154,7 @@ func TestSessionDeadline(t *testing.T) {
 			}
 			return errors.Join(s.answer(call), s.answer(other), s.serveAll()) // late, and dropped
 		})
-		// One that is written and not answered.
+		// The call is sent but not answered.
 		ctx, cancel := context.WithTimeout(t.Context(), 50*time.Millisecond)
 		defer cancel()
 		_, err := r.get(ctx, "slow")
@@ -164,10 +164,10 @@ func TestSessionDeadline(t *testing.T) {
 		}
 		r.wantGet("other")
 		r.wantGet("one more")
-		// One whose time is over before it begins.
+		// The deadline passes before the call starts.
 		_, err = r.get(ctx, "too late")
 		wantFailed(t, err, codes.DeadlineExceeded, "", false)
-		// One that no session is there for in time.
+		// The deadline passes while the session is opening.
 		closed := newRig(t)
 		closed.gate = make(chan struct{})
 		ctx, cancel = context.WithTimeout(t.Context(), 10*time.Millisecond)
@@ -193,7 +193,8 @@ func TestSessionCancel(t *testing.T) {
 	}
 }
 
-// What a call is told whose session ends, and that the next call gets a session that works.
+// When a session breaks, its pending call gets the right error and the next call opens a new
+// session.
 func TestSessionBreaks(t *testing.T) {
 	invalid := func() error {
 		st, err := status.New(codes.InvalidArgument, "bad frame").WithDetails(&errdetails.ErrorInfo{
@@ -210,7 +211,7 @@ func TestSessionBreaks(t *testing.T) {
 		{"as if all were done", nil, codes.Unavailable, ""},
 		{"the node stops", notReadyEnd(), codes.Unavailable, reasonNotReady},
 		{"the connection breaks", status.Error(codes.Unavailable, "broken"), codes.Unavailable, ""},
-		// That is said of a frame, and not of the calls in it.
+		// InvalidArgument refers to the frame, so it is not passed on to the calls in it.
 		{"a bad frame", invalid(), codes.Unavailable, ""},
 		{"an error inside the node", status.Error(codes.Internal, "oh"), codes.Unavailable, ""},
 		{"not allowed", status.Error(codes.PermissionDenied, "no"), codes.PermissionDenied, ""},
@@ -256,7 +257,8 @@ func TestSessionDoesNotOpen(t *testing.T) {
 	r.wantGet("k")
 }
 
-// With a node that knows no sessions calls go by themselves, and no session is tried for a while.
+// If a node does not support sessions, the client uses unary RPCs for a while before it tries a
+// session again.
 func TestSessionUnknownToTheNode(t *testing.T) {
 	r := newRig(t, func(*serverSide) error { return status.Error(codes.Unimplemented, "unknown method Session") })
 	if _, err := r.get(t.Context(), "k"); !errors.Is(err, errUseUnary) {
@@ -283,7 +285,7 @@ func TestSessionQueueIsBounded(t *testing.T) {
 	for _, err := range wait() {
 		wantFailed(t, err, codes.Canceled, "", false)
 	}
-	// In bytes too; a call that is larger than the bound by itself would pass alone.
+	// The queue is also bounded in bytes, although an empty queue would accept an oversized call.
 	full := 0
 	for range 2 * maxQueuedBytes / maxSessionRequestBytes {
 		c := newCall(fieldPut, &pb.PutRequest{})
@@ -297,7 +299,7 @@ func TestSessionQueueIsBounded(t *testing.T) {
 	}
 }
 
-// A node is given no more calls than it takes at once; the others wait their turn.
+// At most maxSessionCalls calls are in flight. The rest stay queued.
 func TestSessionCallsInFlightAreBounded(t *testing.T) {
 	const n = maxSessionCalls + 10
 	got := make(chan *pb.SessionRequest, n)
@@ -350,7 +352,7 @@ func TestSessionCallsInFlightAreBounded(t *testing.T) {
 	}
 }
 
-// Frames of several calls are no longer than a node takes.
+// A frame with several calls does not exceed the node's size limit.
 func TestSessionFramesAreBounded(t *testing.T) {
 	const n = 20
 	sizes := make(chan int, n)
@@ -414,7 +416,7 @@ func TestSessionClose(t *testing.T) {
 	wantFailed(t, err, codes.Canceled, "", false)
 }
 
-// Replies that make no sense are errors of the node, after which nobody knows what it did.
+// A malformed reply is reported as an internal error for a call that may have been applied.
 func TestSessionOddReplies(t *testing.T) {
 	for name, reply := range map[string]*pb.SessionReply{
 		"nothing":             {},
@@ -436,7 +438,8 @@ func TestSessionOddReplies(t *testing.T) {
 	}
 }
 
-// A get whose reply is too large for a session is made by itself, and so are others of that bucket for a while.
+// A get whose reply is too large for a session is retried as a unary RPC. Later gets on that bucket
+// also bypass the session for a while.
 func TestSessionLargeReply(t *testing.T) {
 	r := newRig(t, func(s *serverSide) error {
 		call, _, err := s.next()
@@ -466,14 +469,14 @@ func TestSessionLargeReply(t *testing.T) {
 	}
 }
 
-// What a request refers to is the caller's again when its call has returned, whatever has become of
-// it: the race detector finds it if not.
+// The session must not access a request's buffers after the call returns, whatever the outcome.
+// This test relies on the race detector.
 func TestSessionLeavesTheCallersBytesAlone(t *testing.T) {
 	r := newRig(t)
 	value := make([]byte, 100<<10)
 	for i := range 200 {
 		ctx, cancel := context.WithTimeout(t.Context(), time.Duration(i)*10*time.Microsecond)
-		_, _ = r.do(ctx, newCall(fieldPut, &pb.PutRequest{Value: value})) // most come too late
+		_, _ = r.do(ctx, newCall(fieldPut, &pb.PutRequest{Value: value})) // most time out
 		cancel()
 		copy(value, bytes.Repeat([]byte{byte(i)}, len(value)))
 	}

@@ -16,7 +16,7 @@ import (
 	"github.com/starling-db/starling/test/memcluster"
 )
 
-// Each call counts once, under its kind, by what its caller got.
+// Each call is counted once, by operation and by the outcome returned to the caller.
 func TestStatsCountCalls(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		cluster := start(t, 1)
@@ -122,7 +122,8 @@ func TestStatsShowCallsInFlight(t *testing.T) {
 	})
 }
 
-// The Client says which nodes it avoids, for its own reasons or for the cluster's.
+// Stats reports which nodes the client avoids, based on its own observations or on the liveness
+// reported by the cluster.
 func TestStatsShowNodes(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		cluster := start(t, 4)
@@ -153,7 +154,7 @@ func TestStatsShowNodes(t *testing.T) {
 		want("at first", "", "", "", "", "")
 		cluster.Intercept(answersAfter(time.Millisecond))
 		for range 30 {
-			get(t, c, key) // so that it is known what is usual
+			get(t, c, key) // warm up the latency estimates
 		}
 		owners := cluster.Owners(t, key.Partition)
 		if s := c.Stats(); s.Sessions != len(owners) {
@@ -167,7 +168,7 @@ func TestStatsShowNodes(t *testing.T) {
 			return out
 		}
 		owners[0].Intercept(answersAfter(400 * time.Millisecond))
-		for range 6 { // two turns of each
+		for range 6 { // two reads per owner
 			get(t, c, key)
 		}
 		want("one is slow", avoided(map[*memcluster.Node]string{owners[0]: "slow"})...)
@@ -185,7 +186,7 @@ func TestStatsShowNodes(t *testing.T) {
 	})
 }
 
-// The names are what dashboards are built on.
+// Dashboards depend on these JSON field names.
 func TestStatsAsJSON(t *testing.T) {
 	b, err := json.Marshal(client.Stats{
 		Calls: map[string]client.CallStats{"get": {

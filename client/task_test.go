@@ -11,7 +11,7 @@ import (
 	"github.com/starling-db/starling/test/long"
 )
 
-// Against real nodes, whose messages go so slowly that a repair takes its time.
+// TestTasks runs against real nodes, with delayed messages to keep the repair task running.
 func TestTasks(t *testing.T) {
 	long.Test(t)
 	cluster := testcluster.New(t, testcluster.Options{Nodes: 3})
@@ -38,7 +38,7 @@ func TestTasks(t *testing.T) {
 	if _, err := c.WaitTask(ctx, began.ID, func(*client.Task) { cancel() }); !errors.Is(err, context.Canceled) {
 		t.Errorf("who waits no longer is told %v", err)
 	}
-	// Each question is given less time than the task takes.
+	// The timeout applies to each poll, and is shorter than the task.
 	last := int64(0)
 	done, err := c.WaitTask(t.Context(), began.ID, func(now *client.Task) {
 		ranges := now.Counter("ranges")

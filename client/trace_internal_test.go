@@ -9,7 +9,8 @@ import (
 	pb "github.com/starling-db/starling/proto/starling/v1"
 )
 
-// TestParentInSession: a node finds the caller's trace beside the request, and none if there is none.
+// TestParentInSession checks that a session request carries the caller's traceparent, if there is
+// one.
 func TestParentInSession(t *testing.T) {
 	request := &pb.GetRequest{Bucket: "b", Key: &pb.ItemKey{PartitionKey: []byte("k")}}
 	for _, parent := range []string{"", "00-0af7651916cd43dd8448eb211c80319c-b7ad6b7169203331-01"} {

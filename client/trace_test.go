@@ -16,7 +16,7 @@ import (
 	"github.com/starling-db/starling/test/memcluster"
 )
 
-// A Tracer sees what a call is, which nodes were asked, and the error that the caller gets.
+// A Tracer sees the operation, each attempt, and the error returned to the caller.
 func TestTrace(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		type traceKey struct{}

@@ -16,7 +16,7 @@ import (
 	"github.com/starling-db/starling/client"
 )
 
-// add is the function of an Update that adds a word to a set of words.
+// add returns an Update callback that adds a word to a set of words.
 func add(word string) func(*client.Result) ([]byte, error) {
 	return func(current *client.Result) ([]byte, error) {
 		value, err := current.Value()
@@ -52,7 +52,7 @@ func TestUpdate(t *testing.T) {
 		if string(u.Value) != "a" || !u.Found || u.Versions != 1 || u.Written == nil || u.Written.RequestID.IsZero() {
 			t.Fatalf("%+v", u)
 		}
-		// The context is good for the next write.
+		// The returned context is valid for the next write.
 		if w := put(t, c, key, "b", client.WithContext(u.Context)); w.Versions != 1 {
 			t.Fatalf("%+v", w)
 		}
@@ -83,7 +83,7 @@ func TestUpdate(t *testing.T) {
 	})
 }
 
-// Another writer comes between the read and the write of an Update.
+// A concurrent write lands between the read and the write of an Update.
 func TestUpdateMeetsAnotherWriter(t *testing.T) {
 	for _, test := range []struct {
 		name     string
@@ -122,7 +122,7 @@ func TestUpdateMeetsAnotherWriter(t *testing.T) {
 	}
 }
 
-// Without a Resolver the function sees the siblings itself, and what it makes replaces them all.
+// Without a Resolver, the callback receives the siblings and its result replaces them all.
 func TestUpdateOfSiblings(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := open(t, start(t, 1))
@@ -146,7 +146,7 @@ func TestUpdateOfSiblings(t *testing.T) {
 	})
 }
 
-// Many updates of one item at once: each is in what comes out in the end.
+// None of many concurrent updates to one item is lost.
 func TestUpdatesAtOnce(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		cluster := start(t, 1)
@@ -168,7 +168,8 @@ func TestUpdatesAtOnce(t *testing.T) {
 	})
 }
 
-// Somebody who writes without a context before every write of ours: we resolve for a while, and then leave it.
+// If a blind write precedes each of its writes, Update stops resolving after a bounded number of
+// attempts.
 func TestUpdateTriesAreBounded(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		cluster := start(t, 1)
@@ -193,7 +194,7 @@ func TestUpdateTriesAreBounded(t *testing.T) {
 	})
 }
 
-// The change is written: that resolving fails is no reason to say that it is not.
+// Once its write has succeeded, Update reports success even if resolving the siblings fails.
 func TestUpdateWhoseResolvingFails(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		cluster := start(t, 1)
@@ -215,7 +216,7 @@ func TestUpdateWhoseResolvingFails(t *testing.T) {
 	})
 }
 
-// An Update whose reply was lost is repeated with the request id that its error tells.
+// An Update whose reply was lost can be retried with the request ID from its error.
 func TestUpdateIsRepeated(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		cluster := start(t, 1)
@@ -241,7 +242,7 @@ func TestUpdateIsRepeated(t *testing.T) {
 	})
 }
 
-// Every failed write tells under which id it may be repeated, also the items of a batch that share an error.
+// Every failed write reports the request ID to retry with, even batch items that share an error.
 func TestErrorsIncludeRequestIDs(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		cluster := start(t, 1)

@@ -8,12 +8,13 @@ import (
 	"github.com/starling-db/starling/ring"
 )
 
-// The client refuses exactly what nodes refuse for a bucket with as many replicas as there can be.
+// The client rejects exactly the options that a node rejects for a bucket with the maximum
+// replication factor.
 func TestClientValidationMatchesServer(t *testing.T) {
 	for l := Level(-10); l <= 300; l++ {
 		_, ok := metadata.ResolveConsistency(l.proto(), ring.MaxReplicas)
 		if l == Default {
-			ok = true // nothing is sent, and the bucket's own holds
+			ok = true // no level is sent, so the bucket's default applies
 		}
 		if refused := validateLevel("R", l) != nil; refused == ok {
 			t.Errorf("level %d: refused by the client %v, taken by nodes %v", int(l), refused, ok)

@@ -35,7 +35,7 @@ func TestRefusedOptionsOfOpen(t *testing.T) {
 	})
 }
 
-// methods are those of single items, by which nodes count.
+// methods lists the RPCs that are counted to detect whether a call was sent.
 var methods = []string{"Get", "Put", "Delete", "BatchGet", "BatchPut", "Query", "Scan", "Status", "ListBuckets"}
 
 func requests(cluster *memcluster.Cluster) (n int) {
@@ -47,7 +47,7 @@ func requests(cluster *memcluster.Cluster) (n int) {
 	return n
 }
 
-// A call with an option that no node takes ends before anything is sent, with an error that names the option.
+// A call with an invalid option fails before anything is sent, with an error that names the option.
 func TestRefusedOptionsOfCalls(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		cluster := start(t, 1)
@@ -135,7 +135,7 @@ func firstError[T any](pages func(func(T, error) bool)) error {
 	return nil
 }
 
-// What looks wrong, but has an effect that programs may rely on, goes on to work.
+// Unusual option values that applications may rely on must keep working.
 func TestOddOptionsWork(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		cluster := start(t, 1)
@@ -164,7 +164,7 @@ func TestOddOptionsWork(t *testing.T) {
 				t.Error(err)
 			}
 		}
-		// The option holds for items that have none of their own.
+		// The TTL option applies only to items without their own TTL.
 		c := open(t, cluster)
 		outcomes := c.BatchPut(t.Context(), bucket,
 			[]client.PutItem{{Key: key, TTL: time.Hour}, {Key: key}}, client.TTL(0))
@@ -174,7 +174,8 @@ func TestOddOptionsWork(t *testing.T) {
 	})
 }
 
-// Without a source of random bits there is no request id, but reads need none, and a write may bring its own.
+// Without a random source the client cannot generate request IDs. Reads, and writes that supply an
+// ID, still work.
 func TestRandomFromNil(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		cluster := start(t, 1)
@@ -192,7 +193,7 @@ func TestRandomFromNil(t *testing.T) {
 	})
 }
 
-// Without a function of its own the client connects as it does without the option.
+// DialWith(nil) uses the default dialer.
 func TestDialWithNil(t *testing.T) {
 	c, err := client.Open(within(t), examples().Addrs(), client.DialWith(nil))
 	if err != nil {

@@ -143,7 +143,7 @@ func TestServerClock(t *testing.T) {
 	if got := c.nowMillis(); got != 5_001_000 {
 		t.Fatalf("no time moves the estimate to %d", got)
 	}
-	for _, wrote := range []int64{5_001_300, 5_001_200, 9_000_000} { // the last one by a node whose clock is wrong
+	for _, wrote := range []int64{5_001_300, 5_001_200, 9_000_000} { // the last is from a skewed clock
 		c.observeWrite(&pb.Dot{Hlc: uint64(causal.NewHLC(wrote, 7))})
 		if got := c.nowMillis(); got != 5_001_300 {
 			t.Fatalf("behind a write at %d it is %d", wrote, got)

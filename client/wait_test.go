@@ -10,7 +10,7 @@ import (
 	"github.com/starling-db/starling/client"
 )
 
-// linear makes a bucket whose writes are in one line.
+// linear creates a linearizable bucket and returns its name.
 func linear(t *testing.T, c *client.Client) string {
 	t.Helper()
 	b, _, err := c.CreateBucket(t.Context(), client.Bucket{Name: "line", Conflict: client.ConflictLinear})
@@ -20,14 +20,14 @@ func linear(t *testing.T, c *client.Client) string {
 	return b.Name
 }
 
-// change is what a WaitChange returned, and how long it took.
+// change holds the result and duration of a WaitChange call.
 type change struct {
 	version *client.Version
 	err     error
 	after   time.Duration
 }
 
-// waitFor begins a WaitChange, and returns when it waits.
+// waitFor starts WaitChange in a goroutine and returns once the call is blocked.
 func waitFor(ctx context.Context, c *client.Client, bucket string, key client.Key, known client.Dot) <-chan change {
 	done := make(chan change, 1)
 	began := time.Now()
@@ -39,15 +39,15 @@ func waitFor(ctx context.Context, c *client.Client, bucket string, key client.Ke
 	return done
 }
 
-// Writes wake those who wait at once, whichever owner they ask; so does the end of a value. The
-// looks that are made now and then are 10 s apart.
+// Writes and expirations wake waiters promptly on any owner. The periodic recheck runs only every
+// 10 s, so it cannot account for these wakeups.
 func TestWaitChange(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		cluster := start(t, 3)
 		c := open(t, cluster)
 		bucket, key := linear(t, c), client.NewKey("k", "")
 		ctx := t.Context()
-		for range 4 { // the owners take turns
+		for range 4 { // rotate through the owners
 			waiting := waitFor(ctx, c, bucket, key, client.Dot{})
 			w, err := c.Put(ctx, bucket, key, nil, client.IfAbsent())
 			if err != nil {
@@ -73,7 +73,7 @@ func TestWaitChange(t *testing.T) {
 			got.after < 74*time.Second || got.after > 76*time.Second {
 			t.Fatalf("after a value has expired: %+v", got)
 		}
-		// What has changed before the call counts, too.
+		// A change that precedes the call is returned immediately.
 		if got := <-waitFor(ctx, c, bucket, key, w.Dot); got.err != nil || got.version != nil ||
 			got.after > time.Second {
 			t.Fatalf("the item was absent: %+v", got)

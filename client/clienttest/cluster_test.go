@@ -22,7 +22,7 @@ const bucket = "default"
 
 var key = client.NewKey("cart:42", "")
 
-// within bounds what a test waits for; it is generous, for machines that are busy.
+// within returns a context whose timeout is long enough for a heavily loaded machine.
 func within(t *testing.T) context.Context {
 	t.Helper()
 	ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
@@ -30,15 +30,15 @@ func within(t *testing.T) context.Context {
 	return ctx
 }
 
-// waits says that a test waits more than it works. Such tests run side by side.
+// waits marks a test as long and runs it in parallel. It is for tests that are mostly idle.
 func waits(t *testing.T) {
 	t.Helper()
 	long.Test(t)
 	t.Parallel()
 }
 
-// put writes once. On a busy machine nodes may take each other to be down for a moment, and refuse
-// what asks for all of them: it is repeated.
+// put writes value, retrying quorum errors with the same request ID. On a loaded machine, nodes may
+// briefly consider each other down and reject writes that need all replicas.
 func put(t *testing.T, c *client.Client, value string, opts ...client.CallOption) *client.Written {
 	t.Helper()
 	id, err := c.NewRequestID()
@@ -58,7 +58,7 @@ func put(t *testing.T, c *client.Client, value string, opts ...client.CallOption
 	}
 }
 
-// mustGet fails the test unless the item has just this value.
+// mustGet fails the test unless want is the item's only value.
 func mustGet(t *testing.T, c *client.Client, want string, opts ...client.CallOption) {
 	t.Helper()
 	ctx := within(t)
@@ -75,7 +75,8 @@ func mustGet(t *testing.T, c *client.Client, want string, opts ...client.CallOpt
 	}
 }
 
-// Each node by itself: whoever insists on a quorum of owners is refused, with the numbers, and nothing is written.
+// When every node is isolated, a strict write is rejected without being applied, and the error
+// reports the replica counts.
 func TestPartition(t *testing.T) {
 	waits(t)
 	cluster := clienttest.Start(t, clienttest.Options{})
@@ -93,7 +94,7 @@ func TestPartition(t *testing.T) {
 		t.Fatalf("required %d, received %d, live %d", e.Required, e.Received, e.Live)
 	}
 
-	// Two together are a quorum, also for the client that asks the third first.
+	// Two connected nodes form a quorum, even if the client tries the isolated node first.
 	cluster.Partition([]int{0, 1})
 	cluster.Settle()
 	second := put(t, c, "during", client.Strict(), client.WithContext(first.Context))
@@ -104,7 +105,7 @@ func TestPartition(t *testing.T) {
 	put(t, c, "after", client.Strict(), client.W(client.All), client.WithContext(second.Context))
 }
 
-// What was acknowledged survives that all nodes lose power.
+// Acknowledged writes survive a power loss on all nodes.
 func TestKillAll(t *testing.T) {
 	cluster := clienttest.Start(t, clienttest.Options{})
 	c := cluster.Client()
@@ -129,8 +130,8 @@ func TestKillAll(t *testing.T) {
 	mustGet(t, c, "kept")
 }
 
-// Two of three owners are gone, one goodbye and one crash: sloppy writes go on with stand-ins, and the owners get what
-// they missed.
+// With one of three owners stopped and another killed, sloppy writes succeed through fallbacks. The
+// owners catch up after they restart.
 func TestStopAndKill(t *testing.T) {
 	waits(t)
 	cluster := clienttest.Start(t, clienttest.Options{Nodes: 5})
@@ -156,20 +157,20 @@ func TestStopAndKill(t *testing.T) {
 	cluster.Restart(owners[0])
 	cluster.Restart(owners[1])
 	cluster.Settle()
-	// By hand-over or by this read, they have it in the end.
+	// The owners receive the value through hinted handoff or read repair.
 	mustGet(t, c, "stood in for", client.Strict(), client.R(client.All))
-	// A node that runs can be started anew, too.
+	// Restart also works on a running node.
 	cluster.Restart(owners[2])
 	cluster.Settle()
 	mustGet(t, c, "stood in for", client.Strict(), client.R(client.All))
 }
 
-// Messages are held back both ways, and for no longer than asked for.
+// Delay applies to messages in both directions, until Heal is called.
 func TestDelay(t *testing.T) {
 	waits(t)
 	cluster := clienttest.Start(t, clienttest.Options{})
 	c := cluster.Client()
-	put(t, c, "one") // connections are made
+	put(t, c, "one") // establish connections
 	const d = 150 * time.Millisecond
 	cluster.Delay(cluster.Owners(bucket, key.Partition)[2], d)
 	begun := time.Now()
@@ -181,7 +182,8 @@ func TestDelay(t *testing.T) {
 	put(t, c, "three", client.Strict(), client.W(client.All))
 }
 
-// Clusters side by side, each with its own data, and goroutines of the test that outlive them.
+// Clusters can run in parallel without sharing data, and the test's own goroutines may outlive
+// them.
 func TestSideBySide(t *testing.T) {
 	outlives := make(chan struct{})
 	done := make(chan struct{})
@@ -235,7 +237,7 @@ func TestOpen(t *testing.T) {
 	}
 }
 
-// A large value, and a bucket of its own: nothing about the cluster is special but where it runs.
+// A test cluster behaves like a real one: it supports new buckets and large values.
 func TestItIsARealCluster(t *testing.T) {
 	cluster := clienttest.Start(t, clienttest.Options{Nodes: 1})
 	c := cluster.Client()
@@ -255,7 +257,8 @@ func TestItIsARealCluster(t *testing.T) {
 	}
 }
 
-// A strict write to owners of which two have just died: the error names them, for no node has noticed yet.
+// A strict write fails because two owners have just died. No node has detected that yet, so the
+// write is sent to them and the error names them.
 func TestErrorsNameReplicas(t *testing.T) {
 	waits(t)
 	cluster := clienttest.Start(t, clienttest.Options{})
@@ -268,7 +271,7 @@ func TestErrorsNameReplicas(t *testing.T) {
 	}
 	cluster.Kill(owners[1])
 	cluster.Kill(owners[2])
-	// The first writes may find out themselves; later ones are refused by what those found.
+	// The first writes may discover the failures. Later writes are then rejected up front.
 	_, err = c.Put(within(t), bucket, key, []byte("two"), client.Strict(), client.W(client.All),
 		client.Timeout(5*time.Second))
 	var e *client.Error

@@ -21,7 +21,7 @@ import (
 	"github.com/starling-db/starling/test/memcluster"
 )
 
-// provider keeps the spans that were begun, in their order.
+// provider records spans in the order in which they start.
 type provider struct {
 	noop.TracerProvider
 	schema string
@@ -65,7 +65,7 @@ type event struct {
 	attributes attributes
 }
 
-// span notes what is set. Only its own test reads it, when the call has returned.
+// span records its attributes, events and status. Tests read it only after the call has returned.
 type span struct {
 	noop.Span
 	name   string
@@ -216,7 +216,8 @@ func TestSpansOfFailures(t *testing.T) {
 	})
 }
 
-// Addresses have a port where it is a number, and errors that are not the client's have a type as well.
+// The server.port attribute is set only for a numeric port, and errors from outside the client
+// package also get an error.type.
 func TestAttributes(t *testing.T) {
 	p := &provider{}
 	hooks := otelstarling.Tracer(p)
@@ -239,7 +240,7 @@ func TestAttributes(t *testing.T) {
 	}
 }
 
-// Where nobody records, nothing is made of a call.
+// The hooks are safe to call when the span is not recording.
 func TestNothingRecords(t *testing.T) {
 	hooks := otelstarling.Tracer(noop.NewTracerProvider())
 	ctx := hooks.Begin(t.Context(), client.TracedCall{Op: "get", Bucket: "b"})

@@ -26,7 +26,7 @@ func union(a, b set) (set, error) {
 	return slices.Compact(all), nil
 }
 
-// open opens a client of a cluster in memory, in a bubble of testing/synctest.
+// open starts an in-memory cluster and returns a client for it, for use in a synctest bubble.
 func open(t *testing.T, opts ...client.Option) *client.Client {
 	t.Helper()
 	cluster := memcluster.Start(t, 3)
@@ -51,7 +51,7 @@ func write(t *testing.T, c *client.Client, key client.Key, values ...string) {
 	}
 }
 
-// stored is what the item has in the cluster, siblings and all.
+// stored returns the item's raw values, without resolving siblings.
 func stored(t *testing.T, c *client.Client, key client.Key) (values []string) {
 	t.Helper()
 	r, err := c.Get(t.Context(), bucket, key, client.WithResolver(nil))
@@ -97,7 +97,8 @@ func TestTable(t *testing.T) {
 		}
 		check(`["b"]`, `["c"]`)
 
-		// Nobody chooses between siblings, and nobody can replace unseen what was not returned.
+		// Unresolved siblings are an error. Get returns no context, so the caller cannot overwrite
+		// values that it has not seen.
 		const name = `bucket "default", key "k"`
 		got, seen, err = words.Get(ctx, "k")
 		if !errors.Is(err, client.ErrSiblings) || !strings.Contains(err.Error(), name) || got != nil || !seen.IsZero() {
@@ -118,8 +119,8 @@ func TestTable(t *testing.T) {
 	})
 }
 
-// Siblings become one value where they are read, whether by the table's Merge, by the client's
-// Resolver, or by that of the call.
+// Reads resolve siblings with the call's Resolver, the table's Merge or the client's Resolver, in
+// that order of precedence.
 func TestSiblings(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		ctx, key := t.Context(), client.NewKey("k", "")
@@ -180,7 +181,7 @@ func TestUpdate(t *testing.T) {
 			t.Errorf("keep: %+v, %v", u, err)
 		}
 
-		// Another program writes between the read and the write: both values are there in the end.
+		// A concurrent write between the read and the write is merged into the result.
 		u, err = update(true, func(s set) (set, error) {
 			write(t, c, key, `["z"]`)
 			return add("c")(s)
@@ -203,7 +204,7 @@ func TestUpdate(t *testing.T) {
 	})
 }
 
-// What can't be decoded is an error that says where it is, also among siblings and in an Update.
+// A decoding error identifies the bucket and key, including for siblings and in an Update.
 func TestDecodeErrors(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c, ctx, key := open(t), t.Context(), client.NewKey("ada", "2026")
@@ -232,8 +233,8 @@ func TestDecodeErrors(t *testing.T) {
 			check(err)
 		}
 
-		// The Update is done, and leaves a sibling. Before it is merged, another program replaces
-		// both by what nobody can read.
+		// The Update's write succeeds and creates a sibling. Before the merge, another writer
+		// replaces both versions with an undecodable value.
 		if _, err := item.Set(ctx, set{"a"}); err != nil {
 			t.Fatal(err)
 		}
@@ -241,7 +242,7 @@ func TestDecodeErrors(t *testing.T) {
 		u, err := item.Update(ctx, func(s set, _ bool) (set, error) {
 			write(t, c, key, `["z"]`)
 			go func() {
-				time.Sleep(time.Millisecond) // by the fake clock; an Update waits longer before it merges
+				time.Sleep(time.Millisecond) // fake time, shorter than Update's delay before merging
 				_, err := c.Set(ctx, bucket, key, []byte(`["a",`))
 				replaced <- err
 			}()
@@ -257,7 +258,7 @@ func TestDecodeErrors(t *testing.T) {
 	})
 }
 
-// A key has any bytes and a sort key, which strings have not.
+// At accepts binary partition keys and sort keys, unlike the methods that take a string.
 func TestKeysOfBytes(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c, ctx := open(t), t.Context()
