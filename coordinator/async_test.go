@@ -7,10 +7,12 @@ import (
 	"github.com/starling-db/starling/ring"
 )
 
-// messages runs what blocks on goroutines of its own, in the place of a network that doesn't.
+// messages adapts blocking functions to the asynchronous transport API by running each call on its
+// own goroutine.
 type messages struct{ running sync.WaitGroup }
 
-// deadline gives ctx a timer for the deadline that it only tells.
+// deadline returns a context that enforces ctx's deadline. ctx may report one without having a
+// timer.
 func deadline(ctx context.Context) (context.Context, context.CancelFunc) {
 	if d, ok := ctx.Deadline(); ok {
 		return context.WithDeadline(ctx, d)

@@ -10,7 +10,7 @@ import (
 	"github.com/starling-db/starling/ring"
 )
 
-// BenchmarkRequests measures what the coordinator itself costs: all replicas answer at once.
+// BenchmarkRequests measures the coordinator's overhead with replicas that reply immediately.
 func BenchmarkRequests(b *testing.B) {
 	var members []ring.Member
 	for i := range 3 {

@@ -43,7 +43,7 @@ func TestQueueIsBounded(t *testing.T) {
 					}
 				})
 			if i == 0 {
-				synctest.Wait() // it is on its way, and waits no more
+				synctest.Wait() // let the first change leave the queue
 			}
 		}
 		time.Sleep(time.Second)
@@ -78,7 +78,8 @@ func TestCanceledChangeIsNotProposed(t *testing.T) {
 	})
 }
 
-// TestLargeChangesAreNotBatched: values beyond what may go together wait for the next round.
+// TestLargeChangesAreNotBatched checks that changes beyond maxBatchBytes wait for the next Paxos
+// round.
 func TestLargeChangesAreNotBatched(t *testing.T) {
 	var ls changeQueues
 	value := func(size int) *changeWaiter {
@@ -95,7 +96,8 @@ func TestLargeChangesAreNotBatched(t *testing.T) {
 	}
 }
 
-// TestCloseEndsChanges: a coordinator that closes answers all that wait, and says of which nothing was done.
+// TestCloseEndsChanges checks that Close fails all pending changes, and reports an unknown outcome
+// only for the one in flight.
 func TestCloseEndsChanges(t *testing.T) {
 	bubble(t, func(t *testing.T) {
 		c := newFakeCluster(t, 3)
@@ -125,7 +127,8 @@ func TestCloseEndsChanges(t *testing.T) {
 	})
 }
 
-// TestPreparedCache: as many are kept as may be, those that are used stay, and each is there once.
+// TestPreparedCache checks that the cache is bounded, retains recently used ballots, and returns
+// each ballot only once.
 func TestPreparedCache(t *testing.T) {
 	var ls preparedCache
 	for i := range 2 * maxPreparedBallots {

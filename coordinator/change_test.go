@@ -14,7 +14,7 @@ import (
 	"github.com/starling-db/starling/ring"
 )
 
-// request makes a change with a request id of its own.
+// request returns a request for ch whose ID is derived from the current time and seq.
 func request(item causal.ItemKey, seq int, ch Change) ChangeRequest {
 	id := askedAt(time.Now().UnixMilli(), byte(seq))
 	id[14] = byte(seq >> 8)
@@ -35,7 +35,7 @@ func change(t *testing.T, n *fakeNode, req ChangeRequest) ChangeResult {
 	return res
 }
 
-// valueOf is the value that a result shows.
+// valueOf returns the value of s, or "" if it has none.
 func valueOf(s causal.State) string {
 	if last, present := lastVersion(s, 0); present {
 		return string(last.Value)
@@ -88,7 +88,8 @@ func TestChangeRoundTrips(t *testing.T) {
 	})
 }
 
-// TestClosedPreparedBallotIsNotUsed: owners would refuse a proposal upon it, which would cost a third round trip.
+// TestClosedPreparedBallotIsNotUsed checks that a prepared ballot at or below the closed timestamp
+// is discarded. Owners would reject a proposal that used it, costing a third round trip.
 func TestClosedPreparedBallotIsNotUsed(t *testing.T) {
 	bubble(t, func(t *testing.T) {
 		c := newFakeCluster(t, 3)
@@ -115,7 +116,8 @@ func TestClosedPreparedBallotIsNotUsed(t *testing.T) {
 	})
 }
 
-// TestChangeWithOneOwnerDown: one of three owners makes nothing fail, and nothing slow.
+// TestChangeWithOneOwnerDown checks that one unavailable owner of three neither fails nor delays a
+// conditional write.
 func TestChangeWithOneOwnerDown(t *testing.T) {
 	for _, away := range []struct {
 		name         string
@@ -163,8 +165,7 @@ func TestRejectingOwnerGetsHint(t *testing.T) {
 	})
 }
 
-// TestChangeInAnyOrderOfAnswers delivers the answers of both phases in every order, and sometimes
-// drops the messages to one owner.
+// TestChangeInAnyOrderOfAnswers delivers the replies of both Paxos phases in every order.
 func TestChangeInAnyOrderOfAnswers(t *testing.T) {
 	orders := [][3]time.Duration{{1, 2, 3}, {1, 3, 2}, {2, 1, 3}, {2, 3, 1}, {3, 1, 2}, {3, 2, 1}}
 	for _, first := range orders {
@@ -180,7 +181,7 @@ func TestChangeInAnyOrderOfAnswers(t *testing.T) {
 						return second[i] * time.Millisecond
 					})
 				}
-				for i := range 4 { // by two coordinators in turn
+				for i := range 4 { // alternate between two coordinators
 					wantValue(t, change(t, places[i%2], request(item, i, Change{IsIncrement: true, Delta: 1})),
 						0, fmt.Sprint(i+1))
 				}
@@ -223,7 +224,7 @@ func TestConcurrentAdds(t *testing.T) {
 						switch {
 						case try > 0:
 						case res.IsDuplicate:
-							untold++ // a rival kept it from noticing, twice
+							untold++ // preempted twice before it learned the result
 						default:
 							told[valueOf(res.State)]++
 						}
@@ -254,7 +255,7 @@ func TestRepeatedChange(t *testing.T) {
 		item, places := c.item("k", 3)
 		applied := request(item, 1, putting("a", Condition{Kind: IfAbsent}))
 		refused := request(item, 2, putting("b", Condition{Kind: IfAbsent}))
-		refused.IsRetry = true // an earlier try may yet take effect
+		refused.IsRetry = true // an earlier attempt may still take effect
 		dot := change(t, places[0], applied).Dot
 		if again := change(t, places[1], applied); !again.IsDuplicate || again.RefusalReason != 0 || again.Dot != dot {
 			t.Errorf("%+v, want dot %v", again, dot)
@@ -284,7 +285,7 @@ func TestDelayedFirstAttempt(t *testing.T) {
 		c := newFakeCluster(t, 3)
 		item, places := c.item("k", 3)
 		add := Change{IsIncrement: true, Delta: 1}
-		stopped := request(item, 1, add) // on its way to a node that does not run
+		stopped := request(item, 1, add) // a first attempt sent to a paused node
 		again := stopped
 		again.IsRetry = true
 		change(t, places[1], again)
@@ -391,7 +392,8 @@ func TestChangeThatWasNotSent(t *testing.T) {
 	})
 }
 
-// TestCompetingProposers: two coordinators at once get in each other's way, and all their changes are made, each upon the last one.
+// TestCompetingProposers runs compare-and-set loops on two contending coordinators. Every write
+// must eventually apply, on top of the previous one.
 func TestCompetingProposers(t *testing.T) {
 	bubble(t, func(t *testing.T) {
 		c := newFakeCluster(t, 3)
@@ -468,7 +470,7 @@ func TestReportedStateIsChosen(t *testing.T) {
 	bubble(t, func(t *testing.T) {
 		c := newFakeCluster(t, 3)
 		item, places := c.item("k", 3)
-		rival := func(n *fakeNode, value string) { // has one owner accept a value
+		rival := func(n *fakeNode, value string) { // makes one owner accept a value
 			a, _ := n.answer(&VoteRequest{Item: item})
 			b := a.Promised.Next()
 			state := causal.ApplyRegisterWrite(causal.State{}, causal.Dot{Actor: 7, HLC: wallClock()}, causal.Write{Value: []byte(value)}, 0).WithBallot(b)
@@ -487,19 +489,19 @@ func TestReportedStateIsChosen(t *testing.T) {
 			}
 			var lost bool
 			switch n := len(proposals); {
-			case req.Kind == register.Accept && n == 1: // it is lost, and a rival makes "old"
+			case req.Kind == register.Accept && n == 1: // lost; a competitor commits "old"
 				if lost = true; isNew {
 					for _, p := range places {
 						rival(p, "old")
 					}
 				}
-			case req.Kind == register.Accept && n == 2: // the first note
+			case req.Kind == register.Accept && n == 2: // first attempt to record the refusal
 				if lost = to != places[0].id; isNew {
 					rival(places[2], "never")
 				}
 			case n == 2:
 				lost = to == places[0].id
-			case req.Kind == register.Accept && n == 3: // the second one
+			case req.Kind == register.Accept && n == 3: // second attempt
 				lost = true
 			case n >= 3:
 				lost = to == places[2].id
@@ -552,7 +554,7 @@ func TestChangeReevaluationFails(t *testing.T) {
 		if _, err := coord.Change(t.Context(), request(item, 2, putting("b", Condition{}))); err != broken {
 			t.Errorf("a change that was never judged: %v", err)
 		}
-		places[2].set(0, true, false) // so that the owner that has taken the first one is asked
+		places[2].set(0, true, false) // force a read from the owner that accepted "a"
 		if got := latestOf(t, places[1], item); got != "a" {
 			t.Errorf("got %q", got)
 		}
@@ -601,7 +603,7 @@ func TestChangeAfterAHighPromise(t *testing.T) {
 		places[2].answer(&VoteRequest{Item: item, Message: register.Message[causal.State]{Kind: register.Prepare, Ballot: mended}})
 		other, _ := c.item("other", 3)
 		for i, it := range []causal.ItemKey{item, other, item} {
-			if i == 2 { // a rival
+			if i == 2 { // a competing proposer
 				places[1].answer(&VoteRequest{Item: item, Message: register.Message[causal.State]{Kind: register.Prepare, Ballot: register.Ballot{Number: uint64(wallClock()) + 50, Actor: 1}}})
 			}
 			begun := time.Now()

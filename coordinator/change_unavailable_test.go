@@ -22,9 +22,9 @@ var errFull = errors.New("the disk is full")
 func TestChangeWithUnableOwners(t *testing.T) {
 	full, noVote := error(&CannotAcceptError{Err: errFull}), errors.New("the copy is being rebuilt")
 	for _, test := range []struct {
-		fail   []error // by place
-		first  error   // of the first change after the owners have failed
-		second error   // of the next one
+		fail   []error // per owner
+		first  error   // result of the first change after the owners fail
+		second error   // result of the next change
 	}{
 		{[]error{full, nil, nil}, nil, nil},
 		{[]error{nil, full, nil}, nil, nil},
@@ -66,7 +66,8 @@ func TestChangeWithUnableOwners(t *testing.T) {
 	}
 }
 
-// TestChangeThatDoesNotFit: it is refused, and those that wait beside it are not.
+// TestChangeThatDoesNotFit checks that an oversized write is rejected without affecting other
+// writes to the item.
 func TestChangeThatDoesNotFit(t *testing.T) {
 	bubble(t, func(t *testing.T) {
 		c := newFakeCluster(t, 3)

@@ -14,8 +14,8 @@ import (
 	"github.com/starling-db/starling/ring"
 )
 
-// fakeCluster is a handful of replicas in memory, each with a coordinator, whose messages the test can delay,
-// refuse and lose. It runs in a synctest bubble, so its delays take no time.
+// fakeCluster is a set of in-memory replicas, each with a coordinator. Tests can delay, reject and
+// drop its messages. It runs in a synctest bubble, so delays use fake time.
 type fakeCluster struct {
 	t      *testing.T
 	epoch  *ring.Epoch
@@ -40,16 +40,16 @@ type fakeNode struct {
 	actor  causal.Actor
 	owner  owner
 
-	epoch  *ring.Epoch // nil: the cluster's
-	learnt int         // epochs asked for
+	epoch  *ring.Epoch // nil means the cluster's epoch
+	learnt int         // number of epoch fetches
 
-	delay   time.Duration // of every message to it
+	delay   time.Duration // applied to every incoming message
 	down    bool          // refuses every message
 	silent  bool          // never answers
 	writes  int
 	syncErr error
 
-	incomplete bool // its pages say so
+	incomplete bool // marks its range replies as incomplete
 }
 
 var errDown = errors.New("connection refused")
@@ -59,7 +59,8 @@ func newFakeCluster(t *testing.T, nodes int) *fakeCluster {
 	return newFakeClusterIn(t, 5, slices.Repeat([]string{"z"}, nodes)...)
 }
 
-// newFakeClusterIn has a node in each of the zones, and owner lists of so many at most.
+// newFakeClusterIn returns a cluster with one node per entry of zones, and at most replicas owners
+// per partition.
 func newFakeClusterIn(t *testing.T, replicas int, zones ...string) *fakeCluster {
 	t.Helper()
 	c := &fakeCluster{t: t, nodes: map[ring.NodeID]*fakeNode{}, hlc: causal.NewHLC(1_000, 0)}
@@ -153,7 +154,7 @@ func (n *fakeNode) replicas() *fakeReplicas {
 	}
 }
 
-// ring is the epoch that the node has.
+// ring returns the node's current epoch.
 func (n *fakeNode) ring() *ring.Epoch {
 	n.mu.Lock()
 	defer n.mu.Unlock()
@@ -163,14 +164,14 @@ func (n *fakeNode) ring() *ring.Epoch {
 	return n.c.epoch
 }
 
-// has gives the node an epoch of its own.
+// has overrides the cluster's epoch for this node.
 func (n *fakeNode) has(e *ring.Epoch) {
 	n.mu.Lock()
 	defer n.mu.Unlock()
 	n.epoch = e
 }
 
-// learn takes the epoch of another node, if that can be reached.
+// learn fetches the epoch of another node, if that node is reachable.
 func (n *fakeNode) learn(ctx context.Context, from ring.NodeID, _ uint64) error {
 	n.mu.Lock()
 	n.learnt++
@@ -199,7 +200,7 @@ func (n *fakeNode) fenceAt(planned, bucket uint64, token ring.Token, replicas in
 	return nil
 }
 
-// reach is a message's way to the node.
+// reach simulates delivering a message to n, applying any injected failure or delay.
 func (n *fakeNode) reach(ctx context.Context) error {
 	n.mu.Lock()
 	down, silent, delay := n.down, n.silent, n.delay
@@ -214,7 +215,8 @@ func (n *fakeNode) reach(ctx context.Context) error {
 	return travel(ctx, delay)
 }
 
-// travel waits for a while, if at all: where thousands of timers end at once the race detector of Go crashes.
+// travel sleeps for d or until ctx is done. It creates no timer if d is zero, because the race
+// detector crashes when thousands of timers fire at once.
 func travel(ctx context.Context, d time.Duration) error {
 	if d == 0 {
 		return ctx.Err()
@@ -316,7 +318,8 @@ func (n *fakeNode) scan(req RangeRequest) RangeReply {
 	return reply
 }
 
-// encodeItem stands in for storage's range keys: token and sort key are enough for these tests.
+// encodeItem is a simplified version of the storage key encoding: token, partition key and sort
+// key.
 func encodeItem(item causal.ItemKey) string {
 	b := binary.BigEndian.AppendUint64(nil, uint64(ring.TokenOf(item.Bucket, item.Partition)))
 	b = append(b, byte(len(item.Partition)))
@@ -329,7 +332,7 @@ func decodeItem(bucket uint64, key []byte) causal.ItemKey {
 	return causal.ItemKey{Bucket: bucket, Partition: key[9 : 9+n], Sort: key[9+n:]}
 }
 
-// item is an item and its preference list: the first n are owners.
+// item returns an item key and its preference list, whose first n nodes are the owners.
 func (c *fakeCluster) item(name string, n int) (causal.ItemKey, []*fakeNode) {
 	item := causal.ItemKey{Bucket: 1, Partition: []byte(name)}
 	p := c.epoch.Base.PartitionOf(ring.TokenOf(item.Bucket, item.Partition))
@@ -340,7 +343,7 @@ func (c *fakeCluster) item(name string, n int) (causal.ItemKey, []*fakeNode) {
 	return item, out
 }
 
-// see sets what every node believes of one.
+// see sets the health that every node reports for id.
 func (c *fakeCluster) see(id ring.NodeID, h Health) {
 	for _, n := range c.nodes {
 		n.mu.Lock()

@@ -220,7 +220,7 @@ func TestAReadThatCantBeMadeStableFails(t *testing.T) {
 		item, places := c.item("k", 3)
 		places[0].merge(item, createVersionOn(causal.State{}, 9, 2000, write(1, "new", causal.Past{})), ring.NodeID{})
 		writable := places[0]
-		// The others answer reads and take no writes.
+		// Replicas serve reads but reject writes.
 		r := writable.replicas()
 		r.write = func(_ context.Context, _ ring.NodeID, _ WriteRequest, done func(error)) { done(errDown) }
 		coord := newTestCoordinator(testOptions{Cluster: writable.cluster(), Replicas: r})
@@ -245,7 +245,7 @@ func TestALateAnswerIsRepairedAfterTheReply(t *testing.T) {
 		places[0].merge(item, s, ring.NodeID{})
 		places[1].merge(item, s, ring.NodeID{})
 		places[2].delay = 50 * time.Millisecond
-		places[1].delay = 40 * time.Millisecond // so the third is asked as a hedge, and answers after the reply
+		places[1].delay = 40 * time.Millisecond // so places[2] gets a hedge and answers late
 		start := time.Now()
 		got, err := places[0].coord.Get(t.Context(), GetRequest{Item: item, Group: 3, R: 2, Strict: true, Explain: true})
 		if err != nil || len(got.State.Versions) != 1 {
@@ -418,7 +418,7 @@ func TestCloseEndsARequestThatWaits(t *testing.T) {
 	})
 }
 
-// A wall clock that is wrong must not shorten, or lengthen, the time that messages have.
+// A skewed wall clock must not affect message deadlines.
 func TestMessagesDoNotLiveByTheWallClock(t *testing.T) {
 	bubble(t, func(t *testing.T) {
 		c := newFakeCluster(t, 3)

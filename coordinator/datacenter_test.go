@@ -12,12 +12,13 @@ import (
 	"github.com/starling-db/starling/ring"
 )
 
-// fakeDatacenters is an item with three owners in each of two datacenters, "eu" and "us", and two nodes more in "eu".
+// fakeDatacenters is a cluster in which an item has three owners in each of the datacenters "eu"
+// and "us". There are two more nodes in "eu".
 type fakeDatacenters struct {
 	*fakeCluster
 	item   causal.ItemKey
 	eu, us []*fakeNode // owners
-	idle   *fakeNode   // in eu, no owner
+	idle   *fakeNode   // a non-owner in eu
 }
 
 func newFakeDatacenters(t *testing.T) *fakeDatacenters {
@@ -51,7 +52,7 @@ func (c *fakeDatacenters) get(level int) GetRequest {
 	return GetRequest{Item: c.item, Group: 6, R: level, Explain: true}
 }
 
-// lose cuts nodes off: for some time nobody knows.
+// lose makes nodes stop responding without marking them as down.
 func lose(nodes ...*fakeNode) {
 	for _, n := range nodes {
 		n.mu.Lock()
@@ -66,7 +67,7 @@ func (c *fakeDatacenters) seeDown(nodes ...*fakeNode) {
 	}
 }
 
-// wantQuorum fails unless the error is of this kind, and names this datacenter and these numbers.
+// wantQuorum checks that err is a QuorumError with the given kind, datacenter and counts.
 func wantQuorum(t *testing.T, err, kind error, datacenter string, required, received, live int) {
 	t.Helper()
 	q, ok := errors.AsType[*QuorumError](err)
@@ -78,7 +79,8 @@ func wantQuorum(t *testing.T, err, kind error, datacenter string, required, rece
 	}
 }
 
-// TestLocalLevelsIgnoreRemoteOwners: the other datacenter is written to, and not waited for.
+// TestLocalLevelsIgnoreRemoteOwners checks that local levels replicate to the remote datacenter
+// without waiting for it.
 func TestLocalLevelsIgnoreRemoteOwners(t *testing.T) {
 	bubble(t, func(t *testing.T) {
 		c := newFakeDatacenters(t)
@@ -105,11 +107,12 @@ func TestLocalLevelsIgnoreRemoteOwners(t *testing.T) {
 			}
 		}
 		_, err := c.eu[0].coord.Put(t.Context(), c.put(9, ring.EachQuorum))
-		wantQuorum(t, err, ErrOutcomeUnknown, "us", 2, 0, 1) // two have failed: that is enough to tell
+		wantQuorum(t, err, ErrOutcomeUnknown, "us", 2, 0, 1) // two failures rule out a quorum
 	})
 }
 
-// TestDatacenterLevelsReportShortfall: nothing is written then, and fallbacks, of which there are, don't count.
+// TestDatacenterLevelsReportShortfall checks that a request is rejected without effect if a
+// datacenter has too few live owners. Available fallbacks do not count.
 func TestDatacenterLevelsReportShortfall(t *testing.T) {
 	bubble(t, func(t *testing.T) {
 		c := newFakeDatacenters(t)
@@ -134,7 +137,7 @@ func TestDatacenterLevelsReportShortfall(t *testing.T) {
 	})
 }
 
-// TestLocalLevelsNeedLocalOwner: N=1, so one datacenter has none.
+// TestLocalLevelsNeedLocalOwner uses N=1, so one of the datacenters has no owner.
 func TestLocalLevelsNeedLocalOwner(t *testing.T) {
 	bubble(t, func(t *testing.T) {
 		c := newFakeDatacenters(t)
@@ -182,7 +185,8 @@ func TestWritesAreForwardedLocally(t *testing.T) {
 	})
 }
 
-// TestReadsPreferLocalOwners: owners far away are asked when near ones are not healthy, however quick they are.
+// TestReadsPreferLocalOwners checks that remote owners, however fast, are read only when local
+// owners are unhealthy.
 func TestReadsPreferLocalOwners(t *testing.T) {
 	bubble(t, func(t *testing.T) {
 		c := newFakeDatacenters(t)
@@ -209,7 +213,8 @@ func TestReadsPreferLocalOwners(t *testing.T) {
 	})
 }
 
-// TestReadsOfEachDatacenterBringTheNewest: what one has alone is on a majority of each when the read answers.
+// TestReadsOfEachDatacenterBringTheNewest checks that an EachQuorum read writes a value held in
+// only one datacenter back to a majority in each before it replies.
 func TestReadsOfEachDatacenterBringTheNewest(t *testing.T) {
 	bubble(t, func(t *testing.T) {
 		c := newFakeDatacenters(t)
@@ -234,7 +239,8 @@ func TestReadsOfEachDatacenterBringTheNewest(t *testing.T) {
 	})
 }
 
-// TestLocalLevelsDuringRebalance: one of three owners in eu changes, and each layout needs its own majority there.
+// TestLocalLevelsDuringRebalance replaces one of the three owners in eu. A local quorum then needs
+// a majority of the eu owners in each layout.
 func TestLocalLevelsDuringRebalance(t *testing.T) {
 	bubble(t, func(t *testing.T) {
 		c := newFakeDatacenters(t)
@@ -255,7 +261,7 @@ func TestLocalLevelsDuringRebalance(t *testing.T) {
 		lose(c.us...)
 		put(t, c.eu[0], c.put(1, ring.LocalQuorum))
 		c.seeDown(c.eu[1])
-		put(t, c.eu[0], c.put(2, ring.LocalQuorum)) // with the one that leaves here, the one that comes there
+		put(t, c.eu[0], c.put(2, ring.LocalQuorum)) // needs both the leaving and the joining owner
 		for _, lost := range []*fakeNode{leaves, comes} {
 			c.seeDown(lost)
 			_, err := c.eu[0].coord.Put(t.Context(), c.put(3, ring.LocalQuorum))
@@ -267,7 +273,8 @@ func TestLocalLevelsDuringRebalance(t *testing.T) {
 	})
 }
 
-// TestRestoreByDatacenter: a copy that comes back may have counted in any of them.
+// TestRestoreByDatacenter checks that WriteToOwners needs a quorum in every datacenter, because the
+// copy may have counted toward a local quorum in any of them.
 func TestRestoreByDatacenter(t *testing.T) {
 	bubble(t, func(t *testing.T) {
 		c := newFakeDatacenters(t)

@@ -10,7 +10,7 @@ import (
 	"github.com/starling-db/starling/internal/register"
 )
 
-// noon is when the judge's tests take place.
+// noon is the base timestamp of the evaluation tests, in milliseconds.
 const noon = 1_000_000
 
 func askedAt(ms int64, seq byte) causal.RequestID {
@@ -48,7 +48,7 @@ func TestEvaluate(t *testing.T) {
 		change Change
 		ruling register.Decision
 		why    Refusal
-		value  string // of what is there then
+		value  string // the item's value afterwards
 	}{
 		{"anything", none, Change{Write: put}, register.Apply, 0, "new"},
 		{"absent, nothing there", none, Change{Write: put, If: Condition{Kind: IfAbsent}}, register.Apply, 0, "new"},
@@ -108,7 +108,8 @@ func TestEvaluate(t *testing.T) {
 			if c.ruling == register.Apply || c.ruling == register.RecordRefusal {
 				return
 			}
-			// An earlier try may yet take effect: the refusal is noted, and holds when the call comes once more.
+			// For a retry, an earlier attempt may still take effect. The refusal is therefore
+			// recorded, and applies to any further attempt.
 			noted := c.change.evaluate(c.base, dotAt(noon+5), true)
 			if noted.decision != register.RecordRefusal || noted.reason != c.why {
 				t.Fatalf("again: %+v", noted)

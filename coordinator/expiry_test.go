@@ -12,7 +12,7 @@ import (
 	"github.com/starling-db/starling/ring"
 )
 
-// expiring makes the state of one value that is written now and lives for ttl.
+// expiring returns a state with one value that is written now and expires after ttl.
 func expiring(seq byte, value string, ttl time.Duration) causal.State {
 	w := write(seq, value, causal.Past{})
 	w.TTL = ttl
@@ -22,8 +22,8 @@ func expiring(seq byte, value string, ttl time.Duration) causal.State {
 // wallClock is the HLC of the bubble's time.
 func wallClock() causal.HLC { return causal.NewHLC(time.Now().UnixMilli(), 0) }
 
-// A get says by which moment expiry is judged and leaves the rest to its caller: the state is whole, and repaired like
-// any other.
+// Get returns the timestamp at which to evaluate expiration and leaves filtering to the caller.
+// Expired versions stay in the state and are read-repaired as usual.
 func TestGetOfAnExpiredItem(t *testing.T) {
 	for _, test := range []struct {
 		name string
@@ -61,7 +61,7 @@ func TestGetOfAnExpiredItem(t *testing.T) {
 	}
 }
 
-// It is the clock of the coordinator that counts, and no other.
+// Only the coordinator's clock determines whether a value has expired.
 func TestExpiryIsByTheCoordinatorsClock(t *testing.T) {
 	bubble(t, func(t *testing.T) {
 		c := newFakeCluster(t, 3)
@@ -86,7 +86,7 @@ func TestExpiryIsByTheCoordinatorsClock(t *testing.T) {
 	})
 }
 
-// Limits count what is live: items that have expired cost no more than deleted ones, and no page ends because of them.
+// Like deleted items, expired items do not count toward the limit or end a page.
 func TestALimitCountsNoExpiredItems(t *testing.T) {
 	bubble(t, func(t *testing.T) {
 		c := newFakeCluster(t, 3)
@@ -121,7 +121,7 @@ func TestALimitCountsNoExpiredItems(t *testing.T) {
 	})
 }
 
-// A retry keeps the expiry that was minted first, whatever it asks for and however late it comes.
+// A retry keeps the first attempt's expiration time, regardless of its own TTL or arrival time.
 func TestARetryKeepsTheExpiry(t *testing.T) {
 	bubble(t, func(t *testing.T) {
 		c := newFakeCluster(t, 3)

@@ -25,8 +25,8 @@ func TestReadsUseSameFallbacksAsWrites(t *testing.T) {
 					c.see(places[owner].id, health)
 				}
 				pl := coord.itemPlacement(item, 3, nil)
-				pl.selfIndex = -1      // whoever coordinates a write is another thing
-				for owner := range 3 { // its own place as well
+				pl.selfIndex = -1      // ignore the coordinator's priority as a fallback
+				for owner := range 3 { // mark owners down even if one is the coordinator
 					if down>>owner&1 != 0 {
 						pl.health[owner] = Down
 					}

@@ -12,7 +12,8 @@ import (
 	"github.com/starling-db/starling/ring"
 )
 
-// The archive is told of a proposal that a majority accepted, and of one that no owner stored.
+// ResolveProposal notifies the archive both of a proposal that a majority accepted and of one that
+// no owner stored.
 func TestProposalsAreResolved(t *testing.T) {
 	bubble(t, func(t *testing.T) {
 		c := newFakeCluster(t, 3)

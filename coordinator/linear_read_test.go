@@ -26,7 +26,8 @@ func latestOf(t *testing.T, n *fakeNode, item causal.ItemKey) string {
 	return valueOf(res.State)
 }
 
-// TestGetLatestTakesOneRoundTrip from any node, also when one owner is away.
+// TestGetLatestTakesOneRoundTrip checks that a linearizable read takes one round trip from any
+// node, even if one owner is unresponsive.
 func TestGetLatestTakesOneRoundTrip(t *testing.T) {
 	bubble(t, func(t *testing.T) {
 		c := newFakeCluster(t, 5)
@@ -154,7 +155,7 @@ func TestExpiredStaysGone(t *testing.T) {
 					case "other node":
 						latestOf(t, places[4], item)
 					case "page":
-						for _, n := range places[:3] { // scans of fakes don't see registers
+						for _, n := range places[:3] { // the fake scan does not read registers
 							now, _ := n.answer(&VoteRequest{Item: item})
 							n.mu.Lock()
 							n.items[encodeItem(item)] = now.Value
@@ -202,7 +203,8 @@ func TestGetLatestDuringRebalance(t *testing.T) {
 	})
 }
 
-// TestTraceAcrossRebalance: of four owners in a move one has left when it is over. A trace names all that were asked.
+// TestTraceAcrossRebalance replans a read after a rebalance has removed one of four owners. The
+// trace must list the nodes contacted under both epochs.
 func TestTraceAcrossRebalance(t *testing.T) {
 	bubble(t, func(t *testing.T) {
 		m := newFakeRebalance(t, 4, 4, 1, 2)
@@ -215,7 +217,7 @@ func TestTraceAcrossRebalance(t *testing.T) {
 		}
 		at := m.both[0]
 		at.has(late)
-		for _, n := range m.next { // so that the one that has left answers first, and tells of the new ring
+		for _, n := range m.next { // let the former owner reply first, with the new epoch
 			n.set(10*time.Millisecond, false, false)
 		}
 		got, err := at.coord.GetLinearizable(t.Context(), GetRequest{Item: m.item, Group: 3, Explain: true})

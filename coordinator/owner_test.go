@@ -9,7 +9,7 @@ import (
 	"github.com/starling-db/starling/ring"
 )
 
-// owner has the registers of a node's items in linear buckets.
+// owner holds a node's Paxos acceptor state for items in linearizable buckets.
 type owner struct {
 	registers map[string]*register.Register[causal.State]
 	asked     map[register.Kind]int
@@ -17,7 +17,7 @@ type owner struct {
 	on func(register.Message[causal.State]) (back time.Duration)
 }
 
-// vote is Replicas.Vote of a node.
+// vote implements Replicas.Vote.
 func (n *fakeNode) vote(ctx context.Context, id ring.NodeID, req *VoteRequest, done func(register.Answer[causal.State], error)) {
 	n.messages.running.Go(func() {
 		ctx, cancel := deadline(ctx)
@@ -40,7 +40,7 @@ func (n *fakeNode) vote(ctx context.Context, id ring.NodeID, req *VoteRequest, d
 	})
 }
 
-// answer does what a message asks for.
+// answer applies a Paxos message to the item's register, and returns the reply and its delay.
 func (n *fakeNode) answer(req *VoteRequest) (a register.Answer[causal.State], back time.Duration) {
 	n.mu.Lock()
 	on := n.owner.on
@@ -75,21 +75,21 @@ func (n *fakeNode) answer(req *VoteRequest) (a register.Answer[causal.State], ba
 	return a, back
 }
 
-// counts tells how often the node was asked for something.
+// counts returns the number of messages of the given kind that the node has handled.
 func (n *fakeNode) counts(kind register.Kind) int {
 	n.mu.Lock()
 	defer n.mu.Unlock()
 	return n.owner.asked[kind]
 }
 
-// when has the node do something with each message that it gets.
+// when installs a hook that runs before each Paxos message and returns the delay of the reply.
 func (n *fakeNode) when(on func(register.Message[causal.State]) time.Duration) {
 	n.mu.Lock()
 	defer n.mu.Unlock()
 	n.owner.on = on
 }
 
-// set changes how messages come to the node.
+// set configures the faults injected into messages sent to n.
 func (n *fakeNode) set(delay time.Duration, down, silent bool) {
 	n.mu.Lock()
 	defer n.mu.Unlock()

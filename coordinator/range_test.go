@@ -39,7 +39,7 @@ func limitHidesNothing(t *testing.T, rng *rand.Rand) {
 		if w.Tombstone {
 			w.Context = join(places, at).Context()
 		}
-		w.TTL = []time.Duration{0, time.Hour, causal.MaxTTL}[rng.IntN(3)] // from 1970 on: an hour is over
+		w.TTL = []time.Duration{0, time.Hour, causal.MaxTTL}[rng.IntN(3)] // from 1970, so 1h has expired
 		state := createVersionOn(join(places, at), causal.Actor(100+i), int64(2000+i), w)
 		skip := rng.IntN(4) // one owner misses it, or none
 		for j, n := range places {
@@ -105,7 +105,8 @@ func readAll(t *testing.T, n *fakeNode, item causal.ItemKey, limit int, reverse 
 	}
 }
 
-// itemHeldBy makes an item with the sort key "a" that only one of its first n places holds.
+// itemHeldBy creates an item with the sort key "a" on only the node at index holder of its
+// preference list.
 func (c *fakeCluster) itemHeldBy(holder, n int) (causal.ItemKey, []*fakeNode) {
 	item, places := c.item("p", n)
 	item.Sort = []byte("a")
@@ -113,7 +114,7 @@ func (c *fakeCluster) itemHeldBy(holder, n int) (causal.ItemKey, []*fakeNode) {
 	return item, places
 }
 
-// pageAround asks r replicas for the first items with the partition key of an item.
+// pageAround returns a request, with read quorum r, for the first page of item's partition key.
 func pageAround(item causal.ItemKey, r int) PageRequest {
 	prefix := []byte(encodeItem(causal.ItemKey{Bucket: item.Bucket, Partition: item.Partition}))
 	return PageRequest{
@@ -122,7 +123,8 @@ func pageAround(item causal.ItemKey, r int) PageRequest {
 	}
 }
 
-// TestRangeWritesBackWhatDiffers: what a page showed must be on N-R+1 owners.
+// TestRangeWritesBackWhatDiffers checks that an item returned in a page is on at least N-R+1
+// owners.
 func TestRangeWritesBackWhatDiffers(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newFakeCluster(t, 3)
@@ -214,7 +216,8 @@ func TestRangeWritesBackWhatALateOwnerBrings(t *testing.T) {
 	})
 }
 
-// TestASlowOwnerIsAsked when it is the only one: fallbacks, quick as they are, can't tell that there is nothing.
+// TestASlowOwnerIsAsked checks that a read contacts the only live owner even if it is slow, because
+// fallbacks cannot confirm absence.
 func TestASlowOwnerIsAsked(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newFakeCluster(t, 6)

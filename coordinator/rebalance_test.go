@@ -13,12 +13,12 @@ import (
 	"github.com/starling-db/starling/ring"
 )
 
-// fakeRebalance is an item on its way from one layout to another.
+// fakeRebalance is a cluster in the middle of a rebalance, with one item and its owners.
 type fakeRebalance struct {
 	*fakeCluster
 	item       causal.ItemKey
 	base, next []*fakeNode // owners
-	both       []*fakeNode // those that stay
+	both       []*fakeNode // owners in both layouts
 	from, to   *ring.Layout
 }
 
@@ -66,7 +66,7 @@ func (m *fakeRebalance) named(ids []ring.NodeID) []*fakeNode {
 	return nodes
 }
 
-// only are the nodes of one set that are not in another.
+// only returns the set difference of in and out.
 func only(in, out []*fakeNode) []*fakeNode {
 	return slices.DeleteFunc(slices.Clone(in), func(n *fakeNode) bool { return slices.Contains(out, n) })
 }
@@ -104,7 +104,8 @@ func TestWriteDuringRebalanceNeedsBothLayouts(t *testing.T) {
 				if got := holders(m.base, m.item, "b") + holders(m.next, m.item, "b"); got != 6 {
 					t.Errorf("%d copies among owners, want all", got)
 				}
-				// Three of five owners acknowledge, a majority of the union, and all of one layout.
+				// Three of five owners acknowledge. That is a majority of the union and all of one
+				// layout, but not a quorum of the other.
 				for _, n := range lost {
 					n.down = true
 				}
@@ -191,7 +192,8 @@ func TestRebalanceReadUsesFewReplicas(t *testing.T) {
 	})
 }
 
-// TestAnOwnerOfOneLayoutMayBeDown: each layout has two others.
+// TestAnOwnerOfOneLayoutMayBeDown checks that requests succeed with one owner down in each layout,
+// because each still has two.
 func TestAnOwnerOfOneLayoutMayBeDown(t *testing.T) {
 	for _, known := range []bool{false, true} {
 		bubble(t, func(t *testing.T) {
@@ -214,7 +216,8 @@ func TestAnOwnerOfOneLayoutMayBeDown(t *testing.T) {
 	}
 }
 
-// TestFallbackReplacesFutureOwner: it counts for the next layout, and hands its copy to that owner.
+// TestFallbackReplacesFutureOwner checks that a fallback for an incoming owner counts toward the
+// next layout's quorum and stores a hint for that owner.
 func TestFallbackReplacesFutureOwner(t *testing.T) {
 	bubble(t, func(t *testing.T) {
 		m := newFakeRebalance(t, 8, 5, 2, 1)
@@ -251,7 +254,8 @@ func TestFallbackReplacesFutureOwner(t *testing.T) {
 	})
 }
 
-// TestAbsenceNeedsOwnerOfEachLayout: those of the next may not have pulled what those of the old one hold.
+// TestAbsenceNeedsOwnerOfEachLayout checks that the next layout's owners alone cannot confirm
+// absence, because they may not have streamed the old owners' data yet.
 func TestAbsenceNeedsOwnerOfEachLayout(t *testing.T) {
 	bubble(t, func(t *testing.T) {
 		m := newFakeRebalance(t, 12, 6, 6, 0)
@@ -284,7 +288,8 @@ func (m *fakeRebalance) page(strict bool) PageRequest {
 	}
 }
 
-// TestRangeDuringRebalance shows what only owners of the old layout hold, and brings it to those of the next.
+// TestRangeDuringRebalance checks that a range read returns items held only by the old owners, and
+// writes them back to the new owners.
 func TestRangeDuringRebalance(t *testing.T) {
 	bubble(t, func(t *testing.T) {
 		m := newFakeRebalance(t, 12, 6, 6, 0)
@@ -311,7 +316,8 @@ func TestRangeDuringRebalance(t *testing.T) {
 	})
 }
 
-// TestRouteDuringRebalance: owners of either layout, and of the others first those of both, whatever their speed.
+// TestRouteDuringRebalance checks that an owner in either layout can coordinate, and that routes
+// list the owners in both layouts first, regardless of latency.
 func TestRouteDuringRebalance(t *testing.T) {
 	bubble(t, func(t *testing.T) {
 		m := newFakeRebalance(t, 8, 5, 2, 1)
@@ -353,7 +359,8 @@ func TestRoutesAgreeOnPrimary(t *testing.T) {
 	})
 }
 
-// TestRebalanceSplitsPartitions: an item's owners in the next layout are those of the part that it falls into.
+// TestRebalanceSplitsPartitions checks that after a split, an item's new owners are those of the
+// child partition that contains its token.
 func TestRebalanceSplitsPartitions(t *testing.T) {
 	bubble(t, func(t *testing.T) {
 		m := newFakeRebalance(t, 8, 5, 2, 1)
@@ -390,7 +397,8 @@ func TestRebalanceSplitsPartitions(t *testing.T) {
 	})
 }
 
-// TestAPageEndsWithItsPartition as its plan has it: partitions may have been cut since the caller looked.
+// TestAPageEndsWithItsPartition checks that a page ends at the partition boundary of the
+// coordinator's epoch. The partition may have been split since the caller chose the range.
 func TestAPageEndsWithItsPartition(t *testing.T) {
 	bubble(t, func(t *testing.T) {
 		m := newFakeRebalance(t, 5, 5, 0, 3)

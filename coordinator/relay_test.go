@@ -12,12 +12,12 @@ import (
 	"github.com/starling-db/starling/ring"
 )
 
-// fakeRelay is a large write from "eu", and who was sent it over there on which way.
+// fakeRelay records how a write from "eu" reaches each owner in "us".
 type fakeRelay struct {
 	*fakeDatacenters
 	mu       sync.Mutex
-	via      map[ring.NodeID][]ring.NodeID // by receiver: who brought it, zero for nobody
-	expected int                           // to how many those that were sent it are to bring it
+	via      map[ring.NodeID][]ring.NodeID // per receiver, the relay of each send (zero if direct)
+	expected int                           // total number of owners that relays should forward to
 }
 
 func newFakeRelay(t *testing.T) *fakeRelay {
@@ -31,7 +31,7 @@ func newFakeRelay(t *testing.T) *fakeRelay {
 		r.mu.Unlock()
 		send(ctx, to, req, done)
 	}
-	coord.cluster.(*fakeView).latency = func(id ring.NodeID) time.Duration { // the second of them is the quickest
+	coord.cluster.(*fakeView).latency = func(id ring.NodeID) time.Duration { // us[1] is the fastest
 		return time.Duration(10+(slices.Index(r.us, r.nodes[id])+2)%3) * time.Millisecond
 	}
 	return r

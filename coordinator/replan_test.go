@@ -13,7 +13,7 @@ import (
 	"github.com/starling-db/starling/ring"
 )
 
-// lateMove is a move that some nodes have not heard of.
+// lateMove is a rebalance in which some nodes still have the previous epoch.
 type lateMove struct {
 	*fakeRebalance
 	stable, joint *ring.Epoch
@@ -34,7 +34,8 @@ func newLateMove(t *testing.T, late func(m *fakeRebalance) []*fakeNode) *lateMov
 	return m
 }
 
-// remainingOwner coordinates at the epoch before the move.
+// remainingOwner selects an owner in both layouts, which tests use as the coordinator with a stale
+// epoch.
 func remainingOwner(m *fakeRebalance) []*fakeNode { return m.both[:1] }
 
 // A coordinator with a stale epoch is rejected, fetches the current epoch and replans. Its reply
@@ -67,7 +68,7 @@ func TestRequestsAreReplanned(t *testing.T) {
 				}
 				by := m.both[0]
 				by.mu.Lock()
-				by.health[only(m.base, m.next)[1].id] = Down // so that the one that was told is asked
+				by.health[only(m.base, m.next)[1].id] = Down // force a read from the up-to-date owner
 				by.mu.Unlock()
 				var items int
 				var err error
@@ -88,7 +89,7 @@ func TestRequestsAreReplanned(t *testing.T) {
 	})
 }
 
-// The ring changes while the messages of a write are on their way.
+// The ring changes while a write's messages are in flight.
 func TestRebalanceStartsDuringWrite(t *testing.T) {
 	bubble(t, func(t *testing.T) {
 		m := newLateMove(t, func(m *fakeRebalance) []*fakeNode { return slices.Collect(maps.Values(m.nodes)) })
@@ -133,7 +134,7 @@ func TestReplanningEnds(t *testing.T) {
 		if _, err := by.coord.Put(t.Context(), m.write(1)); !errors.Is(err, ErrOutcomeUnknown) || unlearnt != 1 {
 			t.Errorf("put that can't learn: %v, after %d tries", err, unlearnt)
 		}
-		// Whoever claims to have told, and has not, is not believed twice.
+		// A fetch that succeeds without advancing the epoch is not repeated.
 		by.coord.cluster.(*fakeView).fetchEpoch = func(context.Context, ring.NodeID, uint64) error { unlearnt++; return nil }
 		if _, err := by.coord.Get(t.Context(), m.read()); !errors.Is(err, ErrTooFewResponses) || unlearnt != 2 {
 			t.Errorf("get that learns nothing: %v, after %d tries", err, unlearnt)
@@ -141,7 +142,7 @@ func TestReplanningEnds(t *testing.T) {
 	})
 }
 
-// Restore needs W owners of each layout, and no stand-in.
+// WriteToOwners needs W owners in each layout and does not use fallbacks.
 func TestRestore(t *testing.T) {
 	state := createVersionOn(causal.State{}, 9, 2000, write(1, "v", causal.Past{}))
 	request := func(m *fakeRebalance) WriteToOwnersRequest {

@@ -9,7 +9,7 @@ import (
 	"github.com/starling-db/starling/ring"
 )
 
-// resize begins to give a bucket, made with three replicas, another number of them.
+// resize starts changing the replication factor of a bucket that was created with N=3.
 func (c *fakeCluster) resize(bucket uint64, to int) {
 	c.t.Helper()
 	next, err := c.epoch.Begin(c.epoch.Base.Renumber(c.epoch.Base.Version()+1), ring.Resize{Bucket: bucket, Made: 3, To: to})
@@ -26,7 +26,7 @@ func TestLevelsGoByBothSizes(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			for _, test := range []struct {
 				level int
-				up    []int // places of those that are there
+				up    []int // indexes of the live owners
 				ok    bool
 			}{
 				{ring.Majority, []int{0, 1, 2}, true},
@@ -44,7 +44,7 @@ func TestLevelsGoByBothSizes(t *testing.T) {
 					item, owners := c.item("cart", 5)
 					c.resize(item.Bucket, 5)
 					if shrinks {
-						c.epoch, _ = c.epoch.Commit() // it is joint
+						c.epoch, _ = c.epoch.Commit() // cannot fail for a joint epoch
 						c.resize(item.Bucket, 3)
 					}
 					for i, n := range owners {
@@ -53,7 +53,7 @@ func TestLevelsGoByBothSizes(t *testing.T) {
 							c.see(n.id, Down)
 						}
 					}
-					// The caller may have looked at the bucket before its N was changed.
+					// The caller may have read the bucket's settings before its N changed.
 					_, err := owners[0].coord.Put(t.Context(), PutRequest{Item: item, Group: 3, W: test.level, Strict: true, Write: write(1, "a", causal.Past{})})
 					if (err == nil) != test.ok || err != nil && !errors.Is(err, ErrTooFewLiveReplicas) {
 						t.Errorf("a write at %d with %v: %v", test.level, test.up, err)

@@ -13,11 +13,12 @@ import (
 	"github.com/starling-db/starling/ring"
 )
 
-// fakeHandler is a run that counts what it takes. Nothing guards its fields but the run: the race detector would tell.
+// fakeHandler counts the events that its requestLoop delivers. Its fields have no lock of their
+// own, so the race detector verifies that the loop serializes the callbacks.
 type fakeHandler struct {
 	requestLoop
 	due, taken, lost, late int
-	enough                 int // answers for a reply
+	enough                 int // answers required before replying
 	outcome                error
 	answers                int
 	ended                  chan struct{}
@@ -54,7 +55,7 @@ func (l *fakeHandler) failureEventsForInFlight() []event {
 }
 
 // TestRun checks that each answer is handled once, by one goroutine at a time, whether it arrives
-// before or after the run becomes idle.
+// before or after the request loop becomes idle.
 func TestRun(t *testing.T) {
 	c := newTestCoordinator(testOptions{})
 	defer c.Close()
@@ -71,7 +72,7 @@ func TestRun(t *testing.T) {
 		if l.taken != due || l.lost != 0 || l.answers != 1 || l.outcome != nil {
 			t.Fatalf("round %d: took %d of %d, %d lost, replied %d times with %v", round, l.taken, due, l.lost, l.answers, l.outcome)
 		}
-		l.post(event{}) // twice, and too late
+		l.post(event{}) // a duplicate after the loop has finished
 		if l.taken != due {
 			t.Fatal("took what came after the end")
 		}
@@ -81,7 +82,8 @@ func TestRun(t *testing.T) {
 	}
 }
 
-// TestRunOfACoordinatorThatCloses: what never comes is given up, whether the run is left to itself by then or not.
+// TestRunOfACoordinatorThatCloses checks that Close fails outstanding messages, whether the request
+// loop is active or idle.
 func TestRunOfACoordinatorThatCloses(t *testing.T) {
 	for round := range 500 {
 		c := newTestCoordinator(testOptions{})
@@ -94,7 +96,7 @@ func TestRunOfACoordinatorThatCloses(t *testing.T) {
 		others.Go(func() { l.post(event{}) })
 		others.Go(c.Close)
 		l.processEvents()
-		others.Wait() // Close has waited for the end
+		others.Wait() // Close waits for the loop to finish
 		<-l.ended
 		if l.taken != 3 || l.lost == 0 || l.answers != 1 {
 			t.Fatalf("round %d: took %d of 3, %d lost, replied %d times", round, l.taken, l.lost, l.answers)
@@ -107,7 +109,7 @@ func TestRunOfACoordinatorThatCloses(t *testing.T) {
 func TestRunTimeouts(t *testing.T) {
 	for _, c := range []struct {
 		name  string
-		leave time.Duration // when the caller goes away; 0: he stays
+		leave time.Duration // when the caller cancels; 0 means never
 		want  error
 		after time.Duration
 	}{
@@ -130,7 +132,7 @@ func TestRunTimeouts(t *testing.T) {
 				l.processEvents()
 				time.Sleep(15 * time.Millisecond)
 				synctest.Wait()
-				l.mu.Lock() // no goroutine is at the run, and the next one locks it first
+				l.mu.Lock() // the loop is idle, and takes mu before it resumes
 				if l.late != 1 || l.answers != 0 {
 					t.Errorf("%d places are late, and the run has replied %d times", l.late, l.answers)
 				}
@@ -152,8 +154,9 @@ func TestRunTimeouts(t *testing.T) {
 	}
 }
 
-// TestFallbackAfterReply has an owner reject a write that has already succeeded, so that a fallback
-// is used. The run waits for the fallback without a slow timer, because the reply has been sent.
+// TestFallbackAfterReply makes an owner reject a write that has already succeeded, so that a
+// fallback is used. The request loop waits for the fallback without a slow timer, because the reply
+// has been sent.
 func TestFallbackAfterReply(t *testing.T) {
 	bubble(t, func(t *testing.T) {
 		c := newFakeCluster(t, 5)

@@ -20,12 +20,12 @@ import (
 	"github.com/starling-db/starling/storage"
 )
 
-// stage is the cluster that a scenario plays on. Everything that decides is the real thing: each node has a
-// Coordinator, a storage.Store on a disk in memory, a clock, an epoch of package ring, and hands hints on by
-// package hinted. Only the network and what is known of the nodes' health are the scenario's to say.
+// stage is the cluster on which a scenario runs. Each node uses the production Coordinator,
+// storage.Store (on an in-memory disk), clock, ring epoch and hinted handoff. The scenario controls
+// only the network and the nodes' reported health.
 //
-// It lives in a synctest bubble. A message to node nK takes K milliseconds, so that no two things happen in one
-// moment and every run of a scenario is the same.
+// It runs in a synctest bubble. A message to node nK takes K milliseconds, so that no two events
+// coincide and scenarios are deterministic.
 type stage struct {
 	t         *testing.T
 	n         int
@@ -41,21 +41,21 @@ type stage struct {
 	versions map[causal.Dot]string
 }
 
-// stageNode is a machine: its disk stays when the process on it dies.
+// stageNode is a simulated machine, whose disk outlives its processes.
 type stageNode struct {
 	s    *stage
 	name string
 	id   ring.NodeID
-	trip time.Duration // of every message to it
+	trip time.Duration // latency of each incoming message
 
-	// Guarded by stage.mu.
+	// Guarded by s.mu.
 	fs    *vfs.MemFS
 	epoch *ring.Epoch
-	down  bool     // unreachable, and known to be
-	proc  *process // nil: dead
+	down  bool     // unreachable, and reported as down
+	proc  *process // nil if the process is dead
 }
 
-// process is one run of a node, from its start to its death.
+// process is one incarnation of a node, from startup until it is killed.
 type process struct {
 	node  *stageNode
 	store *storage.Store
@@ -65,7 +65,7 @@ type process struct {
 
 	messages messages
 
-	acks, diesAfter int // guarded by stage.mu; diesAfter 0: never
+	acks, diesAfter int // guarded by node.s.mu; a diesAfter of 0 means never
 }
 
 var (
@@ -73,7 +73,8 @@ var (
 	errDied    = errors.New("the process died")
 )
 
-// itemName is the one item of a scenario. The nodes are named by its preference list.
+// itemName is the key of a scenario's only item. Nodes are numbered in the order of its preference
+// list.
 const itemName = "cart"
 
 func newStage(t *testing.T, nodes, n int) *stage {
@@ -113,7 +114,7 @@ func (s *stage) close() {
 	s.closing.Wait()
 }
 
-// start runs a process on what is on the node's disk.
+// start starts a new process from the node's disk.
 func (n *stageNode) start() {
 	store, err := storage.Open(storage.Options{Dir: "/data", FS: n.fs, CacheBytes: 1 << 20, MemTableBytes: 1 << 20})
 	if err != nil {
@@ -131,8 +132,8 @@ func (n *stageNode) start() {
 	n.s.mu.Unlock()
 }
 
-// kill ends the node's process, with all messages that it has under way, as a power cut does: the disk keeps what
-// was synced and nothing else.
+// kill simulates a power loss: the process dies, its in-flight messages are lost, and the disk
+// keeps only synced data.
 func (n *stageNode) kill() {
 	n.s.mu.Lock()
 	p := n.proc
@@ -140,7 +141,7 @@ func (n *stageNode) kill() {
 	n.fs = n.fs.CrashClone(vfs.CrashCloneCfg{UnsyncedDataPercent: 0, RNG: rand.New(rand.NewPCG(1, 1))})
 	n.s.mu.Unlock()
 	close(p.dead)
-	n.s.closing.Go(p.close) // the request that it dies in has yet to return
+	n.s.closing.Go(p.close) // asynchronous, because kill may be called within a request
 }
 
 func (p *process) close() {
@@ -203,7 +204,7 @@ func (p *process) cluster() *fakeView {
 	}
 }
 
-// call takes a message to a node and its answer back. What a dead process has sent or would answer is lost.
+// call simulates an RPC to a node. A dead process can neither send nor reply.
 func (p *process) call(ctx context.Context, to *stageNode, handle func(*process) error) error {
 	if p.died() {
 		return errDied
@@ -282,7 +283,7 @@ func (p *process) replicas() *fakeReplicas {
 	}
 }
 
-// acked counts what the coordinator of this process is told, and is where it dies if it is to.
+// acked counts an acknowledgment to p's coordinator, and kills p when the count reaches diesAfter.
 func (p *process) acked(ctx context.Context) error {
 	s := p.node.s
 	s.mu.Lock()
@@ -355,7 +356,7 @@ func (p *process) read(ctx context.Context, req ReadRequest) (ReadReply, error) 
 	return reply, err
 }
 
-// fence says no to a request by the verdict of package ring.
+// fence returns an error if the node's epoch does not allow a request planned at the given one.
 func (p *process) fence(planned uint64, n int) error {
 	epoch := p.node.ring()
 	if v := epoch.Fence(planned, p.node.s.partition, n); v != ring.Serve {
@@ -364,7 +365,8 @@ func (p *process) fence(planned uint64, n int) error {
 	return nil
 }
 
-// christen gives a version the name by which a scenario speaks of it: the k-th of all, and who minted it.
+// christen assigns a version its name in scenario output, such as v2@n1: its sequence number and
+// the node that created it.
 func (s *stage) christen(d causal.Dot, by *stageNode) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -403,7 +405,7 @@ func (h hintSender) Send(ctx context.Context, target ring.NodeID, batch []hinted
 	return errs
 }
 
-// replay lets one node hand its hints to whoever is up, and tells each delivery to note.
+// replay runs hinted handoff to the nodes that are up, and calls note for each delivery.
 func (p *process) replay(note func(target *stageNode, state causal.State, err error)) {
 	sender := hintSender{p, note}
 	r := hinted.New(hinted.Options{
@@ -411,17 +413,19 @@ func (p *process) replay(note func(target *stageNode, state causal.State, err er
 		Budget: background.New(background.Settings{Now: time.Now}),
 		Now:    time.Now, Rand: rand.New(rand.NewPCG(1, 2)), Logger: slog.New(slog.DiscardHandler),
 	})
-	ctx, cancel := context.WithTimeout(p.node.s.t.Context(), 50*time.Millisecond) // a pass, and no second try
+	ctx, cancel := context.WithTimeout(p.node.s.t.Context(), 50*time.Millisecond) // one pass, no retry
 	defer cancel()
 	r.Run(ctx)
 }
 
-// stagePartitions times ring.MaxReplicas is the size of an epoch's tables; below 128 it takes one byte.
+// stagePartitions keeps the size of an epoch's tables (partitions times ring.MaxReplicas) below
+// 128, so that it encodes as a one-byte varint.
 const stagePartitions = 16
 
-// epochAt is the ring of an epoch that ends a move of all partitions which was given up: the owners are who they were,
-// but between epochs changed-1 and changed others counted too. With changed zero no partition ever moved. To get to
-// such numbers would take many moves, so it is put together from its encoding.
+// epochAt returns an epoch that follows an aborted rebalance of all partitions. The owners are
+// unchanged, but other nodes also counted between epochs changed-1 and changed. If changed is zero,
+// no partition has ever moved. The epoch is built from its encoding, because reaching such numbers
+// would take many rebalances.
 func (s *stage) epochAt(number, changed uint64) *ring.Epoch {
 	const head, tail = 3, 4 // format, kind, number; two tables of one run of zeros
 	const cells = stagePartitions * ring.MaxReplicas

@@ -18,23 +18,26 @@ import (
 	"github.com/starling-db/starling/storage"
 )
 
-// TestScenarios plays the stories of testdata, each on a stage of its own, and compares what is seen; -rewrite writes
-// it anew. There is one item, cart. Its owners are n1 to nN, the nodes behind them its fallbacks. Versions are called
-// by the order in which they were minted, and where: v2@n1. Commands:
+// TestScenarios runs each data-driven scenario in testdata on a new cluster; -rewrite regenerates
+// the expected output. There is one item, cart. Nodes n1 to nN are its owners, and the rest are its
+// fallbacks. Versions are named by creation order and creating node, such as v2@n1. Commands:
 //
-//	cluster nodes=5 n=3               starts the nodes, with empty disks
+//	cluster nodes=5 n=3               starts the nodes with empty disks
 //	put VALUE w=2 [strict] [via=n1] [context=$a] [id=r1]
-//	                                  writes and shows every message; id names the request over its retries
-//	get r=2 [strict] [via=n1] [as=$a] reads; as keeps the context of what was returned
-//	down n2 / up n2                   refuses connections, and all know; up restarts it if its process is dead
-//	crash n1 [after=2-acks]           kills the process, the disk keeps what was synced: now, or in the moment in which
-//	                                  its coordinator hears so many acknowledgements, its own included
-//	cut n1->n3 / mend n1->n3          loses, silently, what is sent that way, answers included; n1-n3 is both ways
-//	hold n3 / deliver n3              messages to it wait on their way
-//	wait 4s                           lets time pass
-//	handoff                           each node in turn hands on its hints
-//	epoch n2 7 [elsewhere]            teaches it an epoch at which the item's owners changed, or those of others did
-//	show                              each node's copy and hints
+//	                                  writes and prints every message; retries reuse an id
+//	get r=2 [strict] [via=n1] [as=$a] reads; as saves the returned context
+//	down n2 / up n2                   down refuses connections and marks the node down on all
+//	                                  peers; up reverses that and restarts a dead process
+//	crash n1 [after=2-acks]           kills the process and drops unsynced data, either now or when
+//	                                  it has received that many acknowledgments, including its own
+//	cut n1->n3 / mend n1->n3          starts or stops silently dropping requests and replies in
+//	                                  that direction; n1-n3 means both directions
+//	hold n3 / deliver n3              holds or releases messages to the node
+//	wait 4s                           advances the clock
+//	handoff                           runs hinted handoff on each node in order
+//	epoch n2 7 [elsewhere]            gives the node an epoch that changed the item's owners or,
+//	                                  with elsewhere, only the owners of other items
+//	show                              prints each node's copy and hints
 func TestScenarios(t *testing.T) {
 	datadriven.Walk(t, "testdata", func(t *testing.T, path string) {
 		synctest.Test(t, func(t *testing.T) {
@@ -52,7 +55,7 @@ type scenario struct {
 	moved    uint64 // the last epoch at which the item's owners changed
 }
 
-// land is how long messages need that nothing holds up.
+// land is long enough for all messages that are not held or dropped to arrive.
 const land = 20 * time.Millisecond
 
 func (s *scenario) run(t *testing.T, d *datadriven.TestData) string {
@@ -77,7 +80,7 @@ func (s *scenario) run(t *testing.T, d *datadriven.TestData) string {
 	return out
 }
 
-// word is a command's argument by its place.
+// word returns the command's ith positional argument.
 func word(t *testing.T, d *datadriven.TestData, i int) string {
 	if i >= len(d.CmdArgs) {
 		d.Fatalf(t, "%s: too few arguments", d.Cmd)
@@ -93,7 +96,7 @@ func (s *scenario) named(t *testing.T, d *datadriven.TestData, name string) *sta
 	return s.nodes[i]
 }
 
-// via is the process that is to coordinate.
+// via returns the coordinator selected by the command's via argument, n1 by default.
 func (s *scenario) via(t *testing.T, d *datadriven.TestData) *process {
 	name := "n1"
 	d.MaybeScanArgs(t, "via", &name)
@@ -156,12 +159,13 @@ func (s *scenario) get(t *testing.T, d *datadriven.TestData) string {
 	return s.tell(&b, res.Trace, res.Fallbacks)
 }
 
-// patience is the time that a client gives a request.
+// patience returns a context with the client's request timeout.
 func (s *scenario) patience() (context.Context, context.CancelFunc) {
 	return context.WithTimeout(s.t.Context(), time.Second)
 }
 
-// requestID is the id of the name, drawn when it is first used.
+// requestID returns the request ID for name, generating it on first use. An empty name always gets
+// a new ID.
 func (s *scenario) requestID(t *testing.T, name string) causal.RequestID {
 	id, ok := s.ids[name]
 	if !ok || name == "" {
@@ -182,7 +186,7 @@ func fault(err error) string {
 	return fmt.Sprintf("%v; required %d, received %d, live %d", q.Kind, q.Required, q.Received, q.Live)
 }
 
-// tell adds the messages of a request up to its reply.
+// tell appends the messages that a request sent before its reply to b, and returns b's contents.
 func (s *scenario) tell(b *strings.Builder, trace *Trace, fallbacks int) string {
 	if fallbacks > 0 {
 		fmt.Fprintf(b, " (%d by a fallback)", fallbacks)

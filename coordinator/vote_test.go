@@ -20,7 +20,7 @@ func TestProposalReachesLocalNodeFirst(t *testing.T) {
 			b := register.Ballot{Number: uint64(wallClock()), Actor: 9}
 			left := causal.ApplyRegisterWrite(causal.State{}, causal.Dot{Actor: 9, HLC: wallClock()}, causal.Write{Value: []byte("a")}, 0).WithBallot(b)
 			n := places[at]
-			places[2].set(0, true, false) // so that the others are asked
+			places[2].set(0, true, false) // force a quorum of the other two owners
 			places[1].answer(&VoteRequest{Item: item, Message: register.Message[causal.State]{Kind: register.Accept, Ballot: b, Value: left}})
 			var asked []ring.NodeID
 			replicas := n.replicas()

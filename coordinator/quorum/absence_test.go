@@ -70,7 +70,7 @@ func TestIncompleteOwnersExhaustive(t *testing.T) {
 type incompleteWalk struct {
 	t          *testing.T
 	incomplete ReplicaSet
-	held       causal.Digest // by complete owners
+	held       causal.Digest // the digest held by complete owners
 	seen       map[[4]getReplica]bool
 }
 

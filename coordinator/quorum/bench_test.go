@@ -2,7 +2,8 @@ package quorum
 
 import "testing"
 
-// The course that nearly all requests take: N=3, nothing goes wrong. In a move one owner of three changes.
+// These benchmarks measure the common case: N=3 and no failures. The rebalance variants replace one
+// of the three owners.
 
 func BenchmarkPut(b *testing.B) {
 	up := []bool{true, true, true, true, true, true}

@@ -8,7 +8,8 @@ import (
 	"testing"
 )
 
-// centers are the numbers of owners in each datacenter; the places of one follow those of another.
+// centers lists the number of owners in each datacenter. Replica indexes are assigned
+// consecutively, one datacenter after another.
 type centers []int
 
 func (c centers) owners() (n int) {
@@ -18,7 +19,7 @@ func (c centers) owners() (n int) {
 	return n
 }
 
-// side is that of one datacenter, of whose owners so many are needed.
+// side returns the owner set of datacenter d, with a quorum size of need.
 func (c centers) side(d, need int) OwnerSet {
 	before := c[:d].owners()
 	return OwnerSet{N: c[d], QuorumSize: need, MinHolders: need,
@@ -27,7 +28,7 @@ func (c centers) side(d, need int) OwnerSet {
 
 func (c centers) majority(d int) OwnerSet { return c.side(d, c[d]/2+1) }
 
-// each is a majority of every datacenter.
+// each returns the owner sets that require a majority in every datacenter.
 func (c centers) each() (sides []OwnerSet) {
 	for d := range c {
 		sides = append(sides, c.majority(d))
@@ -36,8 +37,8 @@ func (c centers) each() (sides []OwnerSet) {
 }
 
 // TestPutInDatacentersExhaustive tries every combination of acknowledgments and failures in one to
-// four datacenters, at levels that cover one or all of them. A put wins if each covered datacenter
-// has its quorum, and is lost if one cannot reach it. The error must name that one.
+// four datacenters, at levels that cover one or all of them. A put succeeds if each covered
+// datacenter has its quorum, and fails if one cannot reach it. The error must name that datacenter.
 func TestPutInDatacentersExhaustive(t *testing.T) {
 	for _, c := range []centers{{3}, {1, 1}, {2, 2}, {3, 3}, {3, 2, 1}, {1, 1, 1, 1}} {
 		plans := [][]OwnerSet{c.each()}
@@ -147,7 +148,7 @@ func TestNothingIsMissedInDatacenters(t *testing.T) {
 	}
 }
 
-// level is one of those that go by datacenter.
+// level returns the owner sets of a random datacenter-aware consistency level.
 func (c centers) level(rng *rand.Rand) []OwnerSet {
 	switch d := rng.IntN(len(c)); rng.IntN(4) {
 	case 0:

@@ -9,15 +9,15 @@ import (
 	"github.com/starling-db/starling/causal"
 )
 
-// getBounds limit what one exploration walks through.
+// getBounds limits the state space of one exploration.
 type getBounds struct {
 	n        int
-	digests  int  // different digests that places may hold at one time
+	digests  int  // maximum number of distinct digests at one time
 	late     int  // reads that may be late
 	failures int  // reads and write-backs that may fail
-	after    bool // go on behind the verdict
-	odd      bool // states that come unasked; answers between Conflict and Join
-	plain    bool // follow all that the get remembers, also what can't matter any more
+	after    bool // continue exploring after the verdict
+	odd      bool // include unsolicited states, and replies between Conflict and write-back
+	plain    bool // disable the state reduction of keyOfGet
 }
 
 // TestGetExhaustive explores, within bounds, every order of answers, failures, timeouts and
@@ -32,9 +32,9 @@ type getBounds struct {
 //
 // By default N = 1 to 3 are unbounded, and N = 4 is limited to three digests at a time. With N = 5
 // there are two digests, and either two reads are late and one message fails, or none is late and
-// any fail. With -exhaustive N = 4 has no bound, and N = 5 none but two digests, or more digests
-// where less goes wrong; and N = 4 is walked once without what keyOfGet leaves out. With -short the
-// longer walks are left out.
+// any fail. With -exhaustive, N = 4 is unbounded and is also explored once without the state
+// reduction of keyOfGet. N = 5 then uses either two digests and unlimited faults, or more digests
+// and fewer faults. With -short, the longer explorations are skipped.
 func TestGetExhaustive(t *testing.T) {
 	bounds := []getBounds{
 		{n: 1, digests: 2, late: all, failures: all, after: true, odd: true, plain: true},
@@ -77,10 +77,10 @@ func TestGetExhaustive(t *testing.T) {
 	}
 }
 
-// all is no bound at all: every read may be late, and every read and write-back fail.
+// all is an unlimited fault budget: every read may be late, and every read and write-back may fail.
 const all = 1 << 10
 
-// one uses up one of so many.
+// one decrements a fault budget, unless it is unlimited.
 func one(left int) int {
 	if left == all {
 		return all
@@ -133,7 +133,7 @@ func checkStart(t *testing.T, plan GetPlan, actions []Action) {
 	}
 }
 
-// specSides are the owner sets of any plan.
+// specSides returns the plan's owner sets, or the single implicit set if it lists none.
 func (p GetPlan) specSides() []OwnerSet {
 	if p.OwnerSets != nil {
 		return p.OwnerSets
@@ -147,7 +147,8 @@ type getExplorer struct {
 	seen   map[getKey]bool // whether the get can still succeed from there
 }
 
-// getKey is all that the future of a get and of the specification depends on.
+// getKey identifies an explored state. It holds everything that determines the future behavior of
+// the get and of the model.
 type getKey struct {
 	places         [5]getReplica
 	facts          [5]placeFacts
@@ -155,8 +156,9 @@ type getKey struct {
 	late, failures int
 }
 
-// keyOfGet leaves out what can't matter any more: the last answer of a place that is out, what was asked of one that
-// owes nothing, who was replaced once there is a verdict, and once there is a result, what differs from it how.
+// keyOfGet reduces the state space by clearing fields that can no longer affect behavior: a failed
+// replica's last reply, the kind of a read that is no longer in flight, substitutions once there is
+// a verdict, and digests once there is a result.
 func keyOfGet(g *Get, state specState, facts []placeFacts) getKey {
 	k := getKey{state: state}
 	copy(k.places[:], g.replicas)
@@ -198,7 +200,8 @@ func (e *getExplorer) visit(g *Get, h getHistory, late, failures int) bool {
 		for _, ev := range e.next(h, facts, late, failures) {
 			winnable = e.step(g, h, facts, ev, late, failures) || winnable
 		}
-		// That there are too few to hold a join is said once it is there, and was sent to those it can be.
+		// If too few replicas remain to hold the merged state, the get reports failure only after
+		// it has computed that state and sent it to the reachable ones.
 		early := g.Verdict() == Conflict && !g.WriteBackStarted() || g.Verdict() == ReadPending &&
 			h.plan.needsAJoin(facts)
 		if lost := g.Verdict() == ReadFailed; lost == winnable && !early {
@@ -209,11 +212,11 @@ func (e *getExplorer) visit(g *Get, h getHistory, late, failures int) bool {
 	return winnable
 }
 
-// next lists what may happen next.
+// next returns the events that are possible in this state.
 func (e *getExplorer) next(h getHistory, facts []placeFacts, late, failures int) []getEvent {
 	var events []getEvent
 	if h.state.verdict == Conflict && !h.state.joined {
-		for _, d := range e.held(h, facts, len(facts)+1) { // the last is nobody's: a join that is news to all
+		for _, d := range e.held(h, facts, len(facts)+1) { // the last is a digest that no replica holds
 			events = append(events, getEvent{kind: "join", digest: d})
 		}
 		if !e.bounds.odd {
@@ -245,9 +248,10 @@ func (e *getExplorer) next(h getHistory, facts []placeFacts, late, failures int)
 	return events
 }
 
-// held lists the digests that matter to what comes, those of votes or of the result, and one that is none of them if
-// that makes no more than the bound. One will do: digests are only ever compared, so all others are alike, except that
-// of nothing where fallbacks take part; while it matters it is always there.
+// held returns the digests to explore: those of the counted replies or of the result, plus a new
+// one if the bound allows. Digests are only compared for equality, so one new digest represents all
+// others. The exception is the empty digest in plans with fallbacks, which is included for as long
+// as it can affect the verdict.
 func (e *getExplorer) held(h getHistory, facts []placeFacts, bound int) []causal.Digest {
 	state := h.state
 	var digests []causal.Digest
@@ -300,7 +304,7 @@ func (e *getExplorer) step(g *Get, h getHistory, facts []placeFacts, ev getEvent
 	return e.visit(&next, after, late, failures)
 }
 
-// check holds everything a get says of itself against the history.
+// check compares the get's observable state with the model.
 func (e *getExplorer) check(g *Get, h getHistory, facts []placeFacts) {
 	if g.Verdict() != h.state.verdict || g.WriteBackStarted() != h.state.joined {
 		e.t.Fatalf("%v: %v, joined %v, want %+v", h, g.Verdict(), g.WriteBackStarted(), h.state)
@@ -333,7 +337,7 @@ func (e *getExplorer) check(g *Get, h getHistory, facts []placeFacts) {
 	e.checkIdle(g, h, facts)
 }
 
-// checkIdle reports what nobody waits for and expects nothing to come of it.
+// checkIdle checks that events for which the get is not waiting have no effect.
 func (e *getExplorer) checkIdle(g *Get, h getHistory, facts []placeFacts) {
 	before := slices.Clone(g.replicas)
 	verdict := g.Verdict()
@@ -363,7 +367,7 @@ func (e *getExplorer) checkIdle(g *Get, h getHistory, facts []placeFacts) {
 	}
 }
 
-// checkActions checks what was asked for in answer to ev, given the facts before it.
+// checkActions validates the actions that ev triggered, given the replica states before it.
 func checkActions(t *testing.T, h getHistory, before []placeFacts, ev getEvent) {
 	t.Helper()
 	var fresh ReplicaSet
@@ -379,7 +383,7 @@ func checkActions(t *testing.T, h getHistory, before []placeFacts, ev getEvent) 
 			ok = ok && h.state.joined && !f.holds && !f.wasSent
 		case h.state.verdict != ReadPending || f.reading && a.Replica != ev.place:
 			ok = false
-		case f.asked: // for its state, in answer to a digest that nobody else's state has
+		case f.asked: // a second read must fetch the full state for a digest that still lacks one
 			now := h.facts()
 			ok = ok && a.Kind == ReadFull && (f.answered || a.Replica == ev.place) && enoughOf(h.plan.specSides(), votesOf(now))
 			ok = ok && !slices.ContainsFunc(now, func(o placeFacts) bool {
@@ -408,8 +412,9 @@ func checkActions(t *testing.T, h getHistory, before []placeFacts, ev getEvent) 
 	}
 }
 
-// nextFor is who is asked in the stead of a place, for the sides that those in fresh are not of: an owner rather than a
-// fallback, one of two such sides rather than of one, and of these the first. -1 when there is nobody.
+// nextFor returns the replica to read instead of place, or -1 if there is none. It considers only
+// owner sets that have no member in fresh. It prefers owners to fallbacks, then replicas in more of
+// those sets, then the lowest index.
 func (p GetPlan) nextFor(place int, fresh ReplicaSet, facts []placeFacts) int {
 	best, most := -1, 0
 	for i, f := range facts {
@@ -429,7 +434,7 @@ func (p GetPlan) nextFor(place int, fresh ReplicaSet, facts []placeFacts) int {
 	return best
 }
 
-// votesOf are the places whose answers count.
+// votesOf returns the replicas whose replies count toward the quorum.
 func votesOf(facts []placeFacts) (votes ReplicaSet) {
 	for i, f := range facts {
 		if f.votes() {
@@ -439,8 +444,8 @@ func votesOf(facts []placeFacts) (votes ReplicaSet) {
 	return votes
 }
 
-// checkJoin: whoever answered with something else gets the join, and no more are written to than it
-// takes.
+// checkJoin checks that the merged state is written back to every replica that replied with a
+// different digest, and to no more other replicas than necessary.
 func checkJoin(t *testing.T, h getHistory, before []placeFacts, ev getEvent) {
 	t.Helper()
 	others, holders := 0, 0
@@ -460,7 +465,8 @@ func checkJoin(t *testing.T, h getHistory, before []placeFacts, ev getEvent) {
 	}
 }
 
-// getHistory is the specification. All but the verdict is recomputed from the events.
+// getHistory is the reference model of a get. It recomputes everything except the verdict from the
+// events.
 type getHistory struct {
 	plan    GetPlan
 	events  []getEvent
@@ -477,7 +483,8 @@ type getEvent struct {
 	actions []Action
 }
 
-// specState is what does not follow from the facts alone, because a verdict stays.
+// specState is the model state that cannot be derived from the replica states, because a verdict
+// persists once reached.
 type specState struct {
 	verdict GetVerdict
 	joined  bool
@@ -486,7 +493,7 @@ type specState struct {
 
 func (s specState) hasResult() bool { return s.verdict == Agreed || s.joined }
 
-// placeFacts is what a history says of one place.
+// placeFacts is the state of one replica, as derived from the history.
 type placeFacts struct {
 	asked, reading, late, replaced bool
 	kind                           Kind
@@ -506,7 +513,7 @@ func (h getHistory) String() string {
 	return s + fmt.Sprintf("\n  %+v\n", h.state)
 }
 
-// and appends an event and works out the verdict.
+// and returns the history with ev appended and the verdict updated.
 func (h getHistory) and(ev getEvent) getHistory {
 	next := getHistory{h.plan, append(slices.Clip(h.events), ev), h.state, h.agreed, h.quorums}
 	if ev.kind == "join" {
@@ -525,8 +532,9 @@ func (h getHistory) and(ev getEvent) getHistory {
 	return next
 }
 
-// facts replays the events. A place holds the result if its newest counting answer was the result
-// when that became known, or a later one is, or a write-back to it succeeded.
+// facts replays the events and returns each replica's state. A replica holds the result if its
+// latest counted reply matched when the result was decided, if a later reply matches, or if a
+// write-back to it succeeded.
 func (h getHistory) facts() []placeFacts {
 	facts := make([]placeFacts, h.plan.NumCandidates)
 	for i, ev := range h.events {
@@ -575,8 +583,9 @@ func (h getHistory) joinBefore(i int) bool {
 	return slices.ContainsFunc(h.events[:i], func(ev getEvent) bool { return ev.kind == "join" })
 }
 
-// markAgreed: no answer changes between the agreement and a later answer of the same place, so
-// whoever ever answered with the result and did not take that back before the agreement holds it.
+// markAgreed marks the replicas that hold the agreed result. A reply stands until the same replica
+// replies again, so these are the replicas whose latest reply matched at the time of agreement, and
+// those that sent a matching reply afterwards.
 func (h getHistory) markAgreed(facts []placeFacts) {
 	for place, f := range (getHistory{plan: h.plan, events: h.events[:h.agreed]}).facts() {
 		facts[place].holds = f.votes() && f.digest == h.state.result
@@ -588,21 +597,22 @@ func (h getHistory) markAgreed(facts []placeFacts) {
 	}
 }
 
-// hollow tells whether R have answered and all of them have nothing, and on some side they are fallbacks.
+// hollow reports whether a quorum has replied and all replies are empty, but in some owner set only
+// fallbacks have replied.
 func (p GetPlan) hollow(facts []placeFacts) bool {
 	votes := votesOf(facts)
 	found := slices.ContainsFunc(facts, func(f placeFacts) bool { return f.votes() && f.digest != emptyDigest })
 	return !found && enoughOf(p.specSides(), votes) && !p.ownersOnEach(votes)
 }
 
-// ownersOnEach tells whether an owner of each side is in the set.
+// ownersOnEach reports whether set includes an owner from every owner set.
 func (p GetPlan) ownersOnEach(set ReplicaSet) bool {
 	return !slices.ContainsFunc(p.specSides(), func(s OwnerSet) bool {
 		return s.Replicas&set&firstNReplicas(p.NumOwners) == 0
 	})
 }
 
-// quorums are the sets of places that hold R of each side, and no more than that of any by themselves.
+// quorums returns every union formed by choosing exactly R replicas from each owner set.
 func (p GetPlan) quorums() []ReplicaSet {
 	sets := []ReplicaSet{0}
 	for _, s := range p.specSides() {
@@ -620,11 +630,12 @@ func (p GetPlan) quorums() []ReplicaSet {
 	return sets
 }
 
-// needsAJoin tells whether nothing but a join can come of the get, of which there would be too few to hold it: no owner
-// can say that there is nothing, and a fallback has.
+// needsAJoin reports whether the get could succeed only through a write-back for which too few
+// replicas remain. A write-back is the only option once a fallback has reported absence and no
+// owner is left to confirm it.
 func (p GetPlan) needsAJoin(facts []placeFacts) bool {
 	if p.OwnerSets != nil {
-		return false // not with three replicas
+		return false // cannot occur with three replicas
 	}
 	alive, absent := 0, false
 	for i, f := range facts {
@@ -691,7 +702,8 @@ func specNeeded(s OwnerSet) int {
 	return s.N - s.QuorumSize + 1
 }
 
-// secondVerdict counts who holds the join and who may come to, on each side.
+// secondVerdict returns the verdict of the write-back phase. For each owner set, it counts the
+// replicas that hold the merged state and those that may still receive it.
 func (p GetPlan) secondVerdict(facts []placeFacts) GetVerdict {
 	verdict := WrittenBack
 	for _, s := range p.specSides() {

@@ -51,18 +51,18 @@ func TestGetJointExhaustive(t *testing.T) {
 	}
 }
 
-// gets are the plans in which the owners of the mask can be asked and, when sloppy, a fallback in the place of each
-// other one, as far as there is room.
+// gets returns the plans in which the owners in mask are reachable. If sloppy is set, a fallback
+// replaces each other owner, up to a limit of five candidates.
 func (m move) gets(mask ReplicaSet, sloppy bool) []GetPlan {
 	const room = 5
-	var standFor []int // by candidate: the owner as which it counts
+	var standFor []int // per candidate, the owner that it represents
 	for owner := range m.owners() {
 		if mask.Has(owner) && len(standFor) < room {
 			standFor = append(standFor, owner)
 		}
 	}
 	if !sloppy {
-		slices.Reverse(standFor) // the nearest are not always those of both
+		slices.Reverse(standFor) // the nearest owners are not always in both sets
 	}
 	owners := len(standFor)
 	for owner := range m.owners() {
@@ -71,7 +71,7 @@ func (m move) gets(mask ReplicaSet, sloppy bool) []GetPlan {
 		}
 	}
 	if sloppy && len(standFor) == owners {
-		return nil // no other than the one without
+		return nil // identical to the strict plans
 	}
 	var plans []GetPlan
 	for base := 1; base <= m.both+m.base; base++ {

@@ -87,7 +87,7 @@ func TestGetFailsIfJoinIsUnstable(t *testing.T) {
 	wantGet(t, g, ReadFailed, Count{Required: 2, Received: 1, Live: 1})
 }
 
-// A read of few replicas must write to many: N=5, R=2, W=4.
+// A small read quorum requires a large write-back quorum: N=5, R=2, W=4.
 func TestGetWritesBackToUnreadReplicas(t *testing.T) {
 	g := startGet(t, 5, 2, 5)
 	g.RecordReply(0, true, old)
@@ -138,7 +138,8 @@ func TestGetCountsFallbacks(t *testing.T) {
 	wantGet(t, g, Agreed, Count{Required: 2, Received: 2, Live: 3, Fallbacks: 1})
 }
 
-// A fallback has what it took in somebody's stead, and what the item held before is not that.
+// A fallback holds only the writes that it accepted for an owner, not the item's earlier state, so
+// it cannot confirm absence.
 func TestFallbacksCannotConfirmAbsence(t *testing.T) {
 	var absent causal.Digest
 	two := func() *Get {

@@ -45,7 +45,7 @@ func TestPutExhaustive(t *testing.T) {
 	}
 }
 
-// putPlans are all plans with the places of the mask up.
+// putPlans returns all plans in which exactly the replicas in mask are up.
 func putPlans(n, places, mask int) []PutPlan {
 	up := make([]bool, places)
 	for i := range up {
@@ -63,9 +63,9 @@ func putPlans(n, places, mask int) []PutPlan {
 	return plans
 }
 
-// explorePut checks the plan's refusal and, unless refused, all that can follow. Which owner
-// coordinates makes no difference then, so only the first that is up is followed; a fallback that is
-// down is as good as absent, and that plan is among the others.
+// explorePut checks whether the plan is rejected and, if not, explores every event order. It skips
+// redundant plans: all owners are equivalent as coordinators, so only the first live one is used,
+// and a plan with a down fallback is equivalent to one without that fallback.
 func explorePut(t *testing.T, plan PutPlan) int {
 	t.Helper()
 	checkSelf(t, plan)
@@ -89,7 +89,7 @@ func explorePut(t *testing.T, plan PutPlan) int {
 	return len(e.seen)
 }
 
-// checkSelf: a coordinator that others can't reach has its own copy all the same.
+// checkSelf checks that the coordinator writes its local copy even if it is marked as down.
 func checkSelf(t *testing.T, plan PutPlan) {
 	t.Helper()
 	cut := plan
@@ -100,7 +100,7 @@ func checkSelf(t *testing.T, plan PutPlan) {
 	}
 }
 
-// specRefusal counts who could count: owners that are up and fallbacks for those that are not.
+// specRefusal models ShouldReject. It counts the live owners, plus fallbacks for the down ones.
 func specRefusal(p PutPlan) (Count, bool) {
 	if p.OwnerSets != nil {
 		return specJointRefusal(p)
@@ -122,11 +122,12 @@ func specRefusal(p PutPlan) (Count, bool) {
 type putExplorer struct {
 	t    *testing.T
 	plan PutPlan
-	seen map[putKey]bool // whether the put can still be won from there
+	seen map[putKey]bool // whether the put can still succeed from that state
 }
 
-// putKey is all that the future of a put and of the specification depends on. Whether a place was
-// late or replaced matters as long as it owes an answer.
+// putKey identifies an explored state. It holds everything that determines the future behavior of
+// the put and of the model. Whether a replica was slow or replaced matters only while its write is
+// in flight.
 type putKey struct {
 	machine, spec [10]uint16
 	spares        int
@@ -166,7 +167,7 @@ func keyOf(p *Put, h putHistory) putKey {
 	return k
 }
 
-// visit checks a state, then all that can come next, and tells whether the put can be won.
+// visit checks a state and all its successors, and reports whether the put can still succeed.
 func (e *putExplorer) visit(p *Put, h putHistory) bool {
 	key := keyOf(p, h)
 	if winnable, ok := e.seen[key]; ok {
@@ -178,7 +179,7 @@ func (e *putExplorer) visit(p *Put, h putHistory) bool {
 		for _, kind := range []eventKind{ack, fail, slow} {
 			ev := putEvent{kind: kind, place: place}
 			if kind == slow && h.has(slow, place) {
-				continue // leads nowhere new; checked by idle
+				continue // a repeated slow event has no effect, as e.check verifies
 			}
 			if h.awaits(place) {
 				winnable = e.step(p, h, ev) || winnable
@@ -221,7 +222,7 @@ func apply(p *Put, ev putEvent) []Send {
 	}
 }
 
-// check holds everything a put says of itself against the history.
+// check compares the put's observable state with the model.
 func (e *putExplorer) check(p *Put, h putHistory) {
 	count, verdict, owed := h.spec()
 	if p.WorstSetProgress() != count || p.Verdict() != verdict || !slices.Equal(p.HintTargets(), owed) {
@@ -244,11 +245,11 @@ func (e *putExplorer) check(p *Put, h putHistory) {
 	}
 }
 
-// putHistory is the specification: it recomputes everything from what happened.
+// putHistory is the reference model of a put. It recomputes everything from the events.
 type putHistory struct {
 	plan   PutPlan
 	events []putEvent
-	sends  []Send // of all events
+	sends  []Send // accumulated over all events
 }
 
 type putEvent struct {
@@ -305,7 +306,7 @@ func (h putHistory) spec() (count Count, verdict Verdict, owed []int) {
 	return count, verdict, owed
 }
 
-// specOf counts the owners in a set, of which so many must acknowledge.
+// specOf returns the expected progress of one owner set, and its owners that need a hint.
 func (h putHistory) specOf(required int, owners ReplicaSet) (count Count, owed []int) {
 	count.Required = required
 	for owner := range min(h.plan.N, len(h.plan.Up)) {
@@ -337,7 +338,7 @@ func (h putHistory) specOf(required int, owners ReplicaSet) (count Count, owed [
 	return count, owed
 }
 
-// specSends is what must be sent in answer to an event that comes after the history.
+// specSends returns the sends that ev must trigger after this history.
 func (h putHistory) specSends(ev putEvent) []Send {
 	var sends []Send
 	if ev.kind == start {
@@ -373,7 +374,7 @@ func (h putHistory) specSends(ev putEvent) []Send {
 	return nil
 }
 
-// free are the fallbacks that may be used next.
+// free returns the available fallbacks in order of preference.
 func (h putHistory) free() []int {
 	var free []int
 	for place := h.plan.N; place < len(h.plan.Up); place++ {

@@ -8,13 +8,13 @@ import (
 	"testing"
 )
 
-// move is a pair of owner sets: both are owners on either side, then come those of the first alone and those of the
-// second alone.
+// move describes the two owner sets of a rebalance by the number of owners in both layouts, only in
+// the base layout, and only in the next one. Replicas are indexed in that order.
 type move struct{ both, base, next int }
 
 func (m move) owners() int { return m.both + m.base + m.next }
 
-// sides are the two owner sets over the places 0 to owners-1.
+// sides returns the base and next owner sets with the given quorum sizes.
 func (m move) sides(needBase, needNext int) []OwnerSet {
 	both := firstNReplicas(m.both)
 	base := firstNReplicas(m.both + m.base)
@@ -66,7 +66,8 @@ func TestPutJointExhaustive(t *testing.T) {
 	}
 }
 
-// plans are all plans with the places of the mask up. A W that no side can have is tried once.
+// plans returns all plans in which exactly the replicas in mask are up. They include one
+// unsatisfiable W for the base set.
 func (m move) plans(fallbacks, mask int) []PutPlan {
 	up := make([]bool, m.owners()+fallbacks)
 	for i := range up {
@@ -88,7 +89,8 @@ func (m move) plans(fallbacks, mask int) []PutPlan {
 	return plans
 }
 
-// specJoint: won when W owners of each side have been acknowledged for, lost when that can't come about on one of them.
+// specJoint models a put to two owner sets. It succeeds once each set has W acknowledgments, and
+// fails once either set cannot reach W.
 func (h putHistory) specJoint() (Count, Verdict, []int) {
 	base, _ := h.specOf(h.plan.OwnerSets[0].QuorumSize, h.plan.OwnerSets[0].Replicas)
 	next, _ := h.specOf(h.plan.OwnerSets[1].QuorumSize, h.plan.OwnerSets[1].Replicas)
@@ -102,7 +104,8 @@ func (h putHistory) specJoint() (Count, Verdict, []int) {
 	return specFarthest(base, next), verdict, owed
 }
 
-// specFarthest orders by what is said of Count: lost, then how much is missing.
+// specFarthest returns the worse of two counts. A set that cannot reach its quorum is worst,
+// followed by the set that is missing more replies.
 func specFarthest(base, next Count) Count {
 	rank := func(c Count) int {
 		r := c.Required - c.Received
@@ -117,7 +120,8 @@ func specFarthest(base, next Count) Count {
 	return base
 }
 
-// specJointRefusal looks for any way to give fallbacks to owners that are down by which each side could have its W.
+// specJointRefusal models ShouldReject for two owner sets. It searches all assignments of fallbacks
+// to down owners for one that lets each set reach its W.
 func specJointRefusal(p PutPlan) (Count, bool) {
 	var down, up ReplicaSet
 	spares := 0
@@ -139,16 +143,17 @@ func specJointRefusal(p PutPlan) (Count, bool) {
 		}
 	}
 	idle := p.Self >= p.N && served == 0
-	count := NewPut(p).WorstSetProgress() // its sides are held against specJoint
+	count := NewPut(p).WorstSetProgress() // verified separately against specJoint
 	return count, !can || idle
 }
 
-// enoughOf tells whether a set of owners holds the quorum of each side.
+// enoughOf reports whether set contains a quorum of every owner set.
 func enoughOf(sides []OwnerSet, set ReplicaSet) bool {
 	return !slices.ContainsFunc(sides, func(s OwnerSet) bool { return bits.OnesCount64(uint64(set&s.Replicas)) < s.QuorumSize })
 }
 
-// checkJointStart: all owners that are up, and as many stand-ins as there can be, each for another owner that is down.
+// checkJointStart checks that the initial sends go to all live owners and to as many fallbacks as
+// possible, each for a different down owner.
 func checkJointStart(t *testing.T, plan PutPlan, sends []Send) {
 	t.Helper()
 	var served, used ReplicaSet
@@ -177,7 +182,7 @@ func checkJointStart(t *testing.T, plan PutPlan, sends []Send) {
 	}
 }
 
-// TestPutJointRandom: larger moves, of which chance picks what happens.
+// TestPutJointRandom checks larger owner sets with random event sequences.
 func TestPutJointRandom(t *testing.T) {
 	rng := rand.New(rand.NewPCG(7, 7))
 	won := 0
@@ -209,7 +214,7 @@ func TestPutJointRandom(t *testing.T) {
 
 func second[A, B any](_ A, b B) B { return b }
 
-// walkPut follows one course of events to its end.
+// walkPut runs one random event sequence to completion, checking each step against the model.
 func walkPut(t *testing.T, rng *rand.Rand, plan PutPlan) Verdict {
 	t.Helper()
 	p := NewPut(plan)
@@ -243,9 +248,10 @@ func walkPut(t *testing.T, rng *rand.Rand, plan PutPlan) Verdict {
 	}
 }
 
-// TestFallbackGoesToUnsatisfiedSet: the first owner that is down is of a side that has its W; the second's has not.
+// TestFallbackGoesToUnsatisfiedSet checks that the only fallback replaces a down owner in the set
+// that lacks a quorum, although the first down owner is in the other set.
 func TestFallbackGoesToUnsatisfiedSet(t *testing.T) {
-	m := move{both: 1, base: 2, next: 2} // owners 0; 1, 2; 3, 4; a fallback 5
+	m := move{both: 1, base: 2, next: 2} // both: 0; base: 1, 2; next: 3, 4; fallback: 5
 	plan := PutPlan{N: 5, OwnerSets: m.sides(2, 2), Up: []bool{true, false, true, false, false, true}}
 	p := NewPut(plan)
 	wantSends(t, "start", p.Start(), Send{0, 0}, Send{2, 2}, Send{5, 3})

@@ -5,8 +5,8 @@ import (
 	"testing"
 )
 
-// The scenarios of Dynamo 4.5 and 4.6, with N=3 and three fallbacks. The exhaustive tests prove
-// more; these say what the rules mean.
+// These tests follow sections 4.5 and 4.6 of the Dynamo paper, with N=3 and three fallbacks. The
+// exhaustive tests cover more cases; these illustrate the rules.
 
 func plan(w int, strict bool, self int, down ...int) PutPlan {
 	p := PutPlan{N: 3, W: w, Strict: strict, Up: []bool{true, true, true, true, true, true}, Self: self}

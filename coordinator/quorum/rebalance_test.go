@@ -8,10 +8,12 @@ import (
 	"github.com/starling-db/starling/causal"
 )
 
-// TestJointQuorumsIntersect holds the machines against what is promised, rather than against what they are made of:
-// writes are acknowledged before and in a move, reads come in it and after it, on the next layout or, when it was given
-// up, on the old one. A read with R+W>N returns all that was acknowledged before it, and, with 2R>N, all that a
-// read in the move has returned. Owners fail as they like; those of the next layout pull as the commit asks for.
+// TestJointQuorumsIntersect checks the Put and Get state machines against the consistency guarantee
+// instead of a model of their implementation. Writes run before and during a rebalance. Reads run
+// during and after it, on the next layout or, after an abort, the old one. With R+W>N, a read must
+// return every previously acknowledged write. With 2R>N, it must also return everything that a read
+// during the rebalance returned. Owners fail at random, and the next layout's owners stream only
+// the data that the commit requires.
 func TestJointQuorumsIntersect(t *testing.T) {
 	seeds := uint64(20000)
 	if testing.Short() {
@@ -28,17 +30,18 @@ func TestJointQuorumsIntersect(t *testing.T) {
 	}
 }
 
-// moveWorld is one item on the owners of a move: sets of writes, which merge by union.
+// moveWorld simulates one item during a rebalance. Each owner's state is a set of writes, and
+// states merge by union.
 type moveWorld struct {
 	t        *testing.T
 	rng      *rand.Rand
 	seed     uint64
 	move     move
-	r, w     [2]int       // of each side
-	holds    []ReplicaSet // by owner: the writes that it has
+	r, w     [2]int       // per owner set
+	holds    []ReplicaSet // the set of writes on each owner
 	promised ReplicaSet   // acknowledged, or returned by a read
 	done     int
-	failing  int // one message in so many fails
+	failing  int // a message fails with probability 1/failing
 }
 
 func newMoveWorld(t *testing.T, rng *rand.Rand, seed uint64) *moveWorld {
@@ -52,7 +55,7 @@ func newMoveWorld(t *testing.T, rng *rand.Rand, seed uint64) *moveWorld {
 	return w
 }
 
-// play returns how many requests succeeded.
+// play runs the simulation and returns the number of successful requests.
 func (w *moveWorld) play() int {
 	base, next := w.alone(0), w.alone(1)
 	for write := range 2 {
@@ -76,13 +79,15 @@ func (w *moveWorld) play() int {
 	return w.done
 }
 
-// alone is a read of one side. Its machine knows one owner set whose places are the side's, whatever the numbers are.
+// alone returns a plan that reads only the given owner set. Replicas keep their indexes from the
+// joint plan.
 func (w *moveWorld) alone(side int) GetPlan {
 	return GetPlan{NumCandidates: w.move.owners(), NumOwners: w.move.owners(),
 		OwnerSets: w.move.sides(w.r[0], w.r[1])[side : side+1]}
 }
 
-// pull: W owners of the next layout each take what N-W+1 owners of the old one have.
+// pull simulates range streaming: W owners in the next layout each merge the states of N-W+1 owners
+// in the old one.
 func (w *moveWorld) pull() {
 	sides := w.move.sides(0, 0)
 	base, next := w.shuffled(sides[0].Replicas), w.shuffled(sides[1].Replicas)
@@ -105,7 +110,8 @@ func (w *moveWorld) shuffled(set ReplicaSet) []int {
 	return list
 }
 
-// put writes to the owners of the sides until it is decided, or given up with messages on their way that still arrive.
+// put sends a write to the owner sets until it succeeds or runs out of messages. An unsuccessful
+// write may still reach some owners.
 func (w *moveWorld) put(write int, sides []OwnerSet) {
 	up := slices.Repeat([]bool{true}, w.move.owners())
 	for place := range up {
@@ -118,7 +124,7 @@ func (w *moveWorld) put(write int, sides []OwnerSet) {
 		switch w.rng.IntN(w.failing) {
 		case 0:
 			p.MarkFailed(s.Replica)
-		case 1: // lost, or not there yet
+		case 1: // lost or still in flight
 		default:
 			w.holds[s.Replica] = w.holds[s.Replica].With(write)
 			p.Ack(s.Replica)
@@ -131,7 +137,7 @@ func (w *moveWorld) put(write int, sides []OwnerSet) {
 	}
 }
 
-// get reads, and what it returns holds all that was promised.
+// get runs a read and checks that its result includes every write in w.promised.
 func (w *moveWorld) get(plan GetPlan) {
 	g := NewGet(plan)
 	todo := g.Start()
@@ -176,7 +182,7 @@ func (w *moveWorld) get(plan GetPlan) {
 	}
 }
 
-// result is the join of the states that count, as the shell makes it.
+// result merges the states that are part of the result, as the coordinator does.
 func (w *moveWorld) result(g *Get, states []ReplicaSet, full []bool) (join ReplicaSet) {
 	for place, ok := range full {
 		if ok && (g.WriteBackStarted() || g.IsPartOfResult(place)) {
