@@ -15,7 +15,7 @@ const (
 	manual     = "../../docs/operate/alerts.md"
 )
 
-// rules are what alerts.yaml has, as far as these tests care.
+// rules holds the parts of alerts.yaml that the tests use.
 type rules struct {
 	Groups []struct {
 		Rules []struct {
@@ -37,7 +37,8 @@ func alerts(t *testing.T) (r rules) {
 	return r
 }
 
-// TestAlertsAreExplained: each alert leads to a heading of the manual, which says what to do, and few alerts wake people.
+// TestAlertsAreExplained checks that each alert links to its runbook section, and that at most
+// eight alerts have the severity "page".
 func TestAlertsAreExplained(t *testing.T) {
 	page, err := os.ReadFile(manual)
 	if err != nil {

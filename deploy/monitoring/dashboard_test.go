@@ -12,18 +12,18 @@ var rewrite = flag.Bool("rewrite", false, "write dashboard.json anew")
 
 const dashboardFile = "dashboard.json"
 
-// object is one of JSON's.
+// object is a JSON object.
 type object = map[string]any
 
 const (
-	columns      = 3 // of charts beside each other
+	columns      = 3 // charts per row
 	chartWidth   = 24 / columns
 	chartHeight  = 8
 	titleHeight  = 1
 	schemaOf2024 = 39 // later versions of Grafana read it
 )
 
-// TestDashboardIsUpToDate holds dashboard.json to the table in panels_test.go.
+// TestDashboardIsUpToDate checks that dashboard.json matches panels_test.go. To regenerate it:
 //
 //	go test ./deploy/monitoring -run TestDashboardIsUpToDate -rewrite
 func TestDashboardIsUpToDate(t *testing.T) {
@@ -60,7 +60,8 @@ func dashboard() object {
 
 var source = object{"type": "prometheus", "uid": "${datasource}"}
 
-// variable is a choice on top of the page, among the values of a label; "node" is called name there.
+// variable returns a Grafana template variable over the values of a label. The variable "node" uses
+// the label "name".
 func variable(name, title, series string, many bool) object {
 	label := name
 	if name == "node" {
@@ -76,7 +77,7 @@ func variable(name, title, series string, many bool) object {
 	return v
 }
 
-// charts places the panels, row by row.
+// charts lays out the panels in rows.
 func charts() (all []object) {
 	y, column := 0, 0
 	for i, p := range panels {

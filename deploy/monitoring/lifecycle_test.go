@@ -16,9 +16,9 @@ import (
 	"github.com/starling-db/starling/test/long"
 )
 
-// lifeCycle describes what an alert watches in three phases of equal length: healthy, faulty and
-// recovered. The alert must be silent throughout the first phase, fire at the end of the second, and
-// be resolved at the end of the third.
+// lifeCycle describes an alert's input series in three phases of equal length: healthy, faulty and
+// recovered. The alert must be silent throughout the first phase, fire at the end of the second,
+// and be resolved at the end of the third.
 type lifeCycle struct {
 	alert   string
 	step    time.Duration // the time between samples
@@ -238,7 +238,7 @@ func (s signal) samples(length int) (series string, values []float64) {
 	return name + `{job="starling",` + labels + "}", values
 }
 
-// TestAlertsFire evaluates each alert over the life cycles of what it watches.
+// TestAlertsFire evaluates each alert over the life cycles of its input series.
 func TestAlertsFire(t *testing.T) {
 	long.Test(t)
 	var replays []*replay

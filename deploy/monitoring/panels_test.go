@@ -1,15 +1,16 @@
 package monitoring_test
 
-// panel is a chart of the dashboard. Each of its queries is a line, or several.
+// panel is a dashboard chart. Each query yields one or more series.
 type panel struct {
-	row, title string // a row without a name is that of the panel before
-	unit       string // as Grafana calls it
+	row, title string // an empty row continues the previous panel's row
+	unit       string // a Grafana unit ID
 	lines      []line
 }
 
 type line struct{ query, legend string }
 
-// of selects the nodes that were chosen on top of the page, and gives each line the name of its node.
+// of restricts metric to the nodes selected by the dashboard variables, and adds the node name as a
+// label.
 func of(metric string) string {
 	return metric + ` * on (job, instance) group_left (name) starling_node_info{cluster="$cluster",zone=~"$zone",name=~"$node"}`
 }

@@ -26,10 +26,11 @@ import (
 	"github.com/starling-db/starling/test/proctest"
 )
 
-// tools are the programs of Prometheus.
+// tools holds the paths of the Prometheus binaries.
 type tools struct{ prometheus, promtool string }
 
-// programs finds them in PATH, or takes them out of Debian's package, so that no service starts.
+// programs finds the Prometheus binaries in PATH, or extracts them from the Debian package.
+// Installing the package would start a service.
 func programs(t *testing.T) tools {
 	t.Helper()
 	server, missing := exec.LookPath("prometheus")
@@ -49,7 +50,7 @@ func programs(t *testing.T) tools {
 	return tools{filepath.Join(dir, "usr/bin/prometheus"), filepath.Join(dir, "usr/bin/promtool")}
 }
 
-// watched is a Prometheus that scrapes a cluster.
+// watched is a Prometheus server that scrapes a cluster.
 type watched struct {
 	t    *testing.T
 	addr string
@@ -75,11 +76,11 @@ func watch(t *testing.T, c *proctest.Cluster) *watched {
 	if err := spawn.Start(cmd); err != nil {
 		t.Fatal(err)
 	}
-	t.Cleanup(func() { _, _ = cmd.Process.Kill(), cmd.Wait() }) // it was killed, and says so
+	t.Cleanup(func() { _, _ = cmd.Process.Kill(), cmd.Wait() }) // Wait only reports the kill
 	return &watched{t, addrs[0]}
 }
 
-// ask returns the values that a query has now.
+// ask runs an instant query and returns its values.
 func (w *watched) ask(query string) ([]float64, error) {
 	ctx, cancel := context.WithTimeout(w.t.Context(), 10*time.Second)
 	defer cancel()
@@ -110,7 +111,8 @@ func (w *watched) ask(query string) ([]float64, error) {
 	return values, nil
 }
 
-// TestHealthyCluster has clients at work on five nodes that are well. Then every chart shows something, and no alert sees trouble.
+// TestHealthyCluster runs a workload on five healthy nodes, and checks that every chart has data
+// and that no alert condition holds.
 func TestHealthyCluster(t *testing.T) {
 	long.Test(t)
 	c := proctest.New(t, proctest.Options{Name: "watched"})
@@ -139,7 +141,7 @@ func TestHealthyCluster(t *testing.T) {
 			}
 		}
 	}
-	// What half a minute says of the next day is nothing: the cluster has just begun to fill its disks.
+	// Ignore the disk forecast: half a minute of initial growth does not predict the next day.
 	early := map[string]bool{"StarlingDiskFullSoon": true}
 	for _, r := range alerts(t).Groups[0].Rules {
 		if trouble, err := w.ask(r.Expr); err != nil || len(trouble) > 0 && !early[r.Alert] {
@@ -151,7 +153,8 @@ func TestHealthyCluster(t *testing.T) {
 
 var grouped = regexp.MustCompile(`\b(?:by|on) \(([a-z_, ]+)\)`)
 
-// labelsExist: a label in "by (…)" that a metric doesn't have changes nothing, and nobody notices.
+// labelsExist checks that the labels in "by" and "on" clauses exist, because PromQL silently
+// ignores missing ones.
 func (w *watched) labelsExist() {
 	// A healthy cluster has no hints (label target) and no storage failures (label member).
 	known := map[string]bool{"job": true, "instance": true, "name": true, "target": true, "member": true}

@@ -21,7 +21,7 @@ import (
 	"github.com/chromedp/chromedp/kb"
 )
 
-// browser is a tab. What its log complains of is kept until somebody asks.
+// browser is a browser tab. It collects logged errors and warnings until the test retrieves them.
 type browser struct {
 	*testing.T
 	ctx context.Context
@@ -48,7 +48,7 @@ func openBrowser(t *testing.T) *browser {
 	ctx, cancel = chromedp.NewContext(ctx)
 	t.Cleanup(cancel)
 	b := &browser{T: t, ctx: ctx}
-	b.do(chromedp.Navigate("about:blank")) // starts it
+	b.do(chromedp.Navigate("about:blank")) // launches the browser
 	if err := chromedp.Listen(ctx, b.hear); err != nil {
 		t.Fatal(err)
 	}
@@ -74,7 +74,7 @@ func (b *browser) hear(event any) {
 	}
 }
 
-// complaints are what the log has had since the last call.
+// complaints returns the errors and warnings logged since the last call.
 func (b *browser) complaints() []string {
 	b.mu.Lock()
 	defer b.mu.Unlock()
@@ -101,7 +101,7 @@ func ask[T any](b *browser, expression string) T {
 
 const viewportHeight = 800
 
-// look sets how the reader looks at pages.
+// look sets the emulated color scheme and viewport width.
 func (b *browser) look(scheme string, width int64) {
 	b.Helper()
 	b.do(chromedp.EmulateViewport(width, viewportHeight))
@@ -116,7 +116,7 @@ func (b *browser) look(scheme string, width int64) {
 //go:embed checks.js
 var checks string
 
-// open shows a page, and returns all that is wrong with it.
+// open loads a page and returns the problems reported by checks.js and the browser's log.
 func (b *browser) open(url string) []string {
 	b.Helper()
 	b.do(chromedp.Navigate(url))
@@ -138,10 +138,11 @@ func (b *browser) keep(name string) {
 	}
 }
 
-// controls are what one can do something with.
+// controls is a JavaScript expression for the page's visible interactive elements.
 const controls = `[...document.querySelectorAll('a[href],button,summary,input,select,textarea,[tabindex="0"]')].filter((e) => e.type !== 'hidden' && e.checkVisibility())`
 
-// touch goes over the whole page by the tabulator, and returns the controls that this does not reach, or that have no name.
+// touch tabs through the page and reports controls that are unreachable by keyboard or have no
+// accessible name.
 func (b *browser) touch() (faults []string) {
 	b.Helper()
 	// Keep the automatic refresh, even one in flight, from replacing the controls that were visited.
@@ -170,7 +171,7 @@ func (b *browser) touch() (faults []string) {
 	return faults
 }
 
-// tabTo presses the tabulator until a control has the focus.
+// tabTo presses Tab until the focused element matches the selector control.
 func (b *browser) tabTo(control string) {
 	b.Helper()
 	for range 60 {

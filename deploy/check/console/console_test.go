@@ -22,7 +22,7 @@ import (
 	"github.com/starling-db/starling/test/proctest"
 )
 
-// pages are all pages, by the names of their pictures. NODE stands for a node's name.
+// pages maps screenshot names to the paths of all pages. NODE is a placeholder for a node name.
 var pages = map[string]string{
 	"overview": "/", "nodes": "/nodes", "node": "/nodes/NODE", "ring": "/ring?node=NODE&partition=7", "buckets": "/buckets", "key": "/key",
 	"item": "/key?key=cart:42", "changes": "/changes", "tasks": "/tasks", "backups": "/backups", "access": "/access?name=team", "nowhere": "/nodes?name=nobody",
@@ -52,7 +52,7 @@ func checkPages(t *testing.T, base, node string, more map[string]string) {
 	}
 }
 
-// TestChecksFind shows the checks a page that has each fault.
+// TestChecksFind verifies the page checks themselves, on a page that has each kind of defect.
 func TestChecksFind(t *testing.T) {
 	server := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
 		w.Header().Set("Content-Security-Policy", "default-src 'none'; style-src 'unsafe-inline'")
@@ -70,7 +70,8 @@ func TestChecksFind(t *testing.T) {
 	}
 }
 
-// TestManyNodes looks at a large cluster with all kinds of trouble, in a move.
+// TestManyNodes checks the pages of a large fake cluster that is rebalancing and has many kinds of
+// faults.
 func TestManyNodes(t *testing.T) {
 	c, err := manynodes.New(500, 4096)
 	if err != nil {
@@ -81,7 +82,7 @@ func TestManyNodes(t *testing.T) {
 	checkPages(t, server.URL, c.Names()[3], map[string]string{"login": "/login", "task": "/tasks/n1-1", "own": "/nodes/" + c.Names()[0]})
 }
 
-// realCluster is five processes, with siblings of an item.
+// realCluster starts five server processes and writes an item with siblings.
 func realCluster(t *testing.T) (*spawn.Cluster, *client.Client) {
 	t.Helper()
 	binary := filepath.Join(t.TempDir(), "starling")
@@ -105,7 +106,7 @@ func realCluster(t *testing.T) (*spawn.Cluster, *client.Client) {
 	var c *client.Client
 	for {
 		if c == nil {
-			c, _ = client.Open(ctx, addrs[:1]) // until the port answers
+			c, _ = client.Open(ctx, addrs[:1]) // retried until the node is listening
 		}
 		if c != nil {
 			s, err := c.Status(ctx)
@@ -133,8 +134,8 @@ func realCluster(t *testing.T) (*spawn.Cluster, *client.Client) {
 	return cluster, c
 }
 
-// TestRealNodes looks at five real nodes. One of them dies while the first page is open: it is there within two seconds after the node that shows the page has
-// noticed, with what to do.
+// TestRealNodes kills one of five real nodes while the overview page is open. The page must show
+// the failure and its remedy within two seconds after the serving node detects it.
 func TestRealNodes(t *testing.T) {
 	cluster, c := realCluster(t)
 	base := "http://" + cluster.Servers[0].HTTP
@@ -230,7 +231,8 @@ func TestCopyCommand(t *testing.T) {
 	}
 }
 
-// TestByKeyboard does without a mouse what people do: find an item with siblings, let a node join by the plan that the page shows, and see the move end.
+// TestByKeyboard performs common tasks with the keyboard only: it looks up an item with siblings,
+// applies the displayed plan to add a node, and waits for the rebalance to finish.
 func TestByKeyboard(t *testing.T) {
 	cluster, _ := realCluster(t)
 	sixth, err := cluster.NewServer("n6")
@@ -270,7 +272,7 @@ func TestByKeyboard(t *testing.T) {
 	b.do(chromedp.KeyEvent(kb.Enter))
 	seen("main", "n6 joins")
 	b.keep("plan")
-	seen("button.main", "Apply this plan") // once the sixth node can be planned with
+	seen("button.main", "Apply this plan") // appears once the sixth node can be added
 	b.tabTo(`button.main`)
 	b.do(chromedp.KeyEvent(kb.Enter))
 	seen("main", "committed")

@@ -22,7 +22,7 @@ import (
 	"github.com/starling-db/starling/test/workload"
 )
 
-// This file has what an operator and an application do with a namespace.
+// This file contains helpers that act on a namespace as an operator or an application would.
 
 // The images. newImage is the chart's default.
 const newImage, oldImage = "registry.example/starling:dev", "registry.example/starling:old"

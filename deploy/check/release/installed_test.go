@@ -49,7 +49,8 @@ func TestPackagedNode(t *testing.T) {
 	}
 }
 
-// TestSettingsFile takes the comments from all settings: they are all there, with their default values.
+// TestSettingsFile uncomments every setting in the packaged file, and checks that all settings are
+// present with their default values.
 func TestSettingsFile(t *testing.T) {
 	text := regexp.MustCompile(`(?m)^#([a-z-]+:)`).ReplaceAllString(string(settings()), "$1")
 	path := filepath.Join(t.TempDir(), "starling.yaml")
@@ -91,7 +92,7 @@ func TestUnit(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	// The program is not installed here.
+	// The binary is not installed, so point the unit at the unpacked copy.
 	unit := filepath.Join(t.TempDir(), "starling.service")
 	here := strings.Replace(string(text), "/usr/bin/starling", filepath.Join(unpacked, "usr/bin/starling"), 1)
 	if err := os.WriteFile(unit, []byte(here), 0o600); err != nil {
@@ -110,7 +111,8 @@ func TestUnit(t *testing.T) {
 	}
 }
 
-// TestInstallingStartsNothing runs what package managers run, with programs that only note how they are called.
+// TestInstallingStartsNothing runs the postinstall script with stub commands that record their
+// arguments, and checks that it starts no service.
 func TestInstallingStartsNothing(t *testing.T) {
 	control, stubs := t.TempDir(), t.TempDir()
 	said(t, nil, "dpkg-deb", "--control", made("deb"), control)
@@ -122,7 +124,7 @@ func TestInstallingStartsNothing(t *testing.T) {
 	}
 	for _, c := range []struct {
 		args []string
-		want string // part of what it says; empty: it says nothing
+		want string // expected substring of the output; empty means no output
 	}{
 		{[]string{"configure", ""}, "systemctl enable --now starling"},
 		{[]string{"1"}, "systemctl enable --now starling"},

@@ -18,10 +18,11 @@ import (
 	"testing"
 )
 
-// here is the only platform that tests make packages for. What differs for others is what go build is told.
+// here is the only platform that the tests package. Other platforms differ in the target passed to
+// go build.
 var here = []platform{{"linux", runtime.GOARCH}}
 
-// packages is a directory with packages, and unpacked one with what is in the .deb.
+// packages is the directory of the built packages, and unpacked holds the contents of the .deb.
 var packages, unpacked string
 
 func TestMain(m *testing.M) {
@@ -55,7 +56,7 @@ func prepare() error {
 	return nil
 }
 
-// made is the path of the package with this ending.
+// made returns the path of the built package with the given extension.
 func made(ending string) string {
 	found, err := filepath.Glob(filepath.Join(packages, "*."+ending))
 	if err != nil || len(found) != 1 {
@@ -64,7 +65,7 @@ func made(ending string) string {
 	return found[0]
 }
 
-// TestSameBytes makes the packages again.
+// TestSameBytes checks that rebuilding the packages produces identical bytes.
 func TestSameBytes(t *testing.T) {
 	again := filepath.Join(t.TempDir(), "again")
 	r, err := newRelease(t.Context(), "1.2.0-rc1")
@@ -91,7 +92,7 @@ func TestSameBytes(t *testing.T) {
 	}
 }
 
-// TestPackagesHoldTheSame compares the files of the .deb with those of the others.
+// TestPackagesHoldTheSame checks that the .deb, the .rpm and the tarball contain the same files.
 func TestPackagesHoldTheSame(t *testing.T) {
 	want := map[string]string{}
 	if err := filepath.WalkDir(unpacked, func(path string, e fs.DirEntry, err error) error {
@@ -129,7 +130,7 @@ func TestPackagesHoldTheSame(t *testing.T) {
 	got := map[string]string{}
 	for line := range strings.Lines(said(t, env, rpm, "-qp", "--queryformat", `[%{FILENAMES} %{FILEDIGESTS}\n]`, made("rpm"))) {
 		name, sum, _ := strings.Cut(strings.TrimSpace(line), " ")
-		got[strings.Replace(name, "/site-functions/", "/vendor-completions/", 1)] = sum // where zsh looks differs
+		got[strings.Replace(name, "/site-functions/", "/vendor-completions/", 1)] = sum // zsh paths differ
 	}
 	if !maps.Equal(got, want) {
 		t.Errorf("the .rpm has\n%v\nthe .deb has\n%v", got, want)
@@ -138,14 +139,14 @@ func TestPackagesHoldTheSame(t *testing.T) {
 
 func digest(content []byte) string { return fmt.Sprintf("%x", sha256.Sum256(content)) }
 
-// inArchive is the digests of the files in the archive.
+// inArchive returns the digests of the files in the tarball, by name.
 func inArchive(t *testing.T) map[string]string {
 	t.Helper()
 	f, err := os.Open(made("tar.gz"))
 	if err != nil {
 		t.Fatal(err)
 	}
-	defer func() { _ = f.Close() }() // it was read
+	defer func() { _ = f.Close() }() // read-only file
 	packed, err := gzip.NewReader(f)
 	if err != nil {
 		t.Fatal(err)
@@ -193,7 +194,8 @@ func TestEditedSettingsAreKept(t *testing.T) {
 	}
 }
 
-// TestNothingUnfinishedIsLeft interrupts it, and names a directory that exists.
+// TestNothingUnfinishedIsLeft checks that a canceled build leaves no files behind, and that an
+// existing output directory is rejected.
 func TestNothingUnfinishedIsLeft(t *testing.T) {
 	r, err := newRelease(t.Context(), "1.2.0")
 	if err != nil {

@@ -8,7 +8,7 @@ import (
 	"testing"
 )
 
-// said runs a command that has to succeed, and returns what it writes.
+// said runs a command that must succeed and returns its combined output.
 func said(t *testing.T, env []string, name string, args ...string) string {
 	t.Helper()
 	cmd := exec.CommandContext(t.Context(), name, args...)
@@ -20,8 +20,8 @@ func said(t *testing.T, env []string, name string, args ...string) string {
 	return string(out)
 }
 
-// fetched takes a program out of Debian's packages, so that nothing is installed, and returns its path and the environment
-// that it needs.
+// fetched extracts a program from Debian packages without installing them. It returns the program's
+// path and the environment that it needs.
 func fetched(t *testing.T, program string, packages ...string) (path string, env []string) {
 	t.Helper()
 	if _, err := exec.LookPath("apt-get"); err != nil {

@@ -41,7 +41,7 @@ func (r *receiver) Export(_ context.Context, in *collector.ExportTraceServiceReq
 	return &collector.ExportTraceServiceResponse{}, nil
 }
 
-// of returns the names of a trace's spans, and whether the first of them belong to the caller's.
+// of returns the span names in caller's trace, and whether any of the spans is a child of caller.
 func (r *receiver) of(caller trace.SpanContext) (names []string, ours bool) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -66,7 +66,7 @@ func TestTraces(t *testing.T) {
 	defer server.Stop()
 	c := start(t, "--trace-endpoint", listener.Addr().String(), "--trace-sample", "0")
 
-	large := bytes.Repeat([]byte("v"), 1<<20) // goes by itself, and not in a session
+	large := bytes.Repeat([]byte("v"), 1<<20) // large enough to use a unary RPC instead of a session
 	calls := map[string]func(context.Context) error{
 		"put default": func(ctx context.Context) error {
 			_, err := c.Put(ctx, "default", client.NewKey("key", ""), []byte("v"))
@@ -105,7 +105,7 @@ func TestTraces(t *testing.T) {
 		}
 	}
 
-	server.Stop() // requests don't notice
+	server.Stop() // a collector outage must not affect requests
 	for i := range 500 {
 		ctx, cancel := context.WithTimeout(trace.ContextWithSpanContext(t.Context(), caller("later", trace.FlagsSampled)), 5*time.Second)
 		if _, err := c.Set(ctx, "default", client.NewKey("key", ""), []byte("v")); err != nil {
@@ -115,7 +115,7 @@ func TestTraces(t *testing.T) {
 	}
 }
 
-// caller is the span of a program that calls.
+// caller returns the span context of a calling application, with a trace ID derived from name.
 func caller(name string, flags trace.TraceFlags) trace.SpanContext {
 	var id trace.TraceID
 	copy(id[:], name+"                ")
