@@ -11,7 +11,8 @@ import (
 	"github.com/starling-db/starling/client/clienttest"
 )
 
-// The program does what the README says, on a real cluster: its text with the address of that cluster is built and run.
+// TestProgram builds the README's program with the address of a test cluster, runs it and checks
+// its output.
 func TestProgram(t *testing.T) {
 	const written = "127.0.0.1:7400"
 	text, err := os.ReadFile("main.go")
@@ -28,7 +29,7 @@ func TestProgram(t *testing.T) {
 	}
 }
 
-// build builds the program with another text, and returns the path of the binary.
+// build compiles the program with text in place of main.go, and returns the path of the binary.
 func build(t *testing.T, text string) string {
 	t.Helper()
 	dir := t.TempDir()
@@ -48,7 +49,7 @@ func build(t *testing.T, text string) string {
 	}
 	binary := filepath.Join(dir, "readme")
 	cmd := exec.Command("go", "build", "-overlay", overlay, "-o", binary, ".")
-	cmd.Env = append(os.Environ(), "CGO_ENABLED=0") // as other tests build, which shares their work
+	cmd.Env = append(os.Environ(), "CGO_ENABLED=0") // share the build cache with other tests
 	if out, err := cmd.CombinedOutput(); err != nil {
 		t.Fatalf("%v\n%s", err, out)
 	}

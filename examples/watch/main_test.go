@@ -14,7 +14,7 @@ import (
 	"github.com/starling-db/starling/test/long"
 )
 
-// The program follows a bucket from what was there to what is written and deleted later.
+// The program reports a bucket's existing items, and then follows later writes and deletes.
 func TestProgram(t *testing.T) {
 	long.Test(t)
 	cluster := clienttest.Start(t, clienttest.Options{Archive: true})
@@ -45,7 +45,7 @@ func TestProgram(t *testing.T) {
 		t.Fatal(err)
 	}
 	t.Cleanup(func() {
-		_ = program.Process.Kill() // it has no other end
+		_ = program.Process.Kill() // the program runs until it is killed
 		_ = program.Wait()
 	})
 	lines := bufio.NewScanner(out)
@@ -98,7 +98,7 @@ func build(t *testing.T, addr string) string {
 		}
 	}
 	cmd := exec.Command("go", "build", "-overlay", overlay, "-o", binary, ".")
-	cmd.Env = append(os.Environ(), "CGO_ENABLED=0") // as other tests build, which shares their work
+	cmd.Env = append(os.Environ(), "CGO_ENABLED=0") // share the build cache with other tests
 	if out, err := cmd.CombinedOutput(); err != nil {
 		t.Fatalf("%v\n%s", err, out)
 	}
