@@ -57,7 +57,7 @@ func TestHintsThatHaveMovedGoWithoutTheirTarget(t *testing.T) {
 	})
 }
 
-// A quorum that can't be had now is tried again, without another change of the ring.
+// A redirected hint that fails to reach a quorum is retried without another ring change.
 func TestHintsThatHaveMovedAreTriedAgain(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		g := newRig(t, func(o *Options) { rigOf(o).moved = func(storage.Hint) bool { return true } })

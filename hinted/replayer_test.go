@@ -29,7 +29,7 @@ var (
 	other = ring.NodeID{2}
 )
 
-// rig is a store with hints, a Replayer, and targets that note what they take.
+// rig combines a hint store, a Replayer, and fake targets that record the items they accept.
 type rig struct {
 	t     *testing.T
 	fs    vfs.FS
@@ -40,14 +40,15 @@ type rig struct {
 
 	mu    sync.Mutex
 	down  map[ring.NodeID]bool
-	taken map[ring.NodeID][]string // sort keys, in the order taken
+	taken map[ring.NodeID][]string // accepted sort keys, in order
 	sends []time.Time
-	// refuse decides about each item; nil: all are taken. During runs unlocked while a batch is on its way.
+	// refuse returns the delivery error for an item. If it is nil, all items are accepted. during
+	// runs while a batch is in flight, without mu held.
 	refuse func(target ring.NodeID, h Handoff) error
 	during func()
 
-	owner bool                    // the result of Owns
-	moved func(storage.Hint) bool // nil if no hint has moved
+	owner bool                    // the result of IsLocalOwner
+	moved func(storage.Hint) bool // implements OwnersChanged; may be nil
 
 	stop func()
 }
@@ -86,7 +87,7 @@ func newRig(t *testing.T, tune func(*Options)) *rig {
 	return g
 }
 
-// bytesPerSecond is the rate of a rig that is tuned with slowly.
+// bytesPerSecond is the handoff rate limit of a throttled rig.
 const bytesPerSecond = 100_000
 
 func slowly(o *Options) {
@@ -150,7 +151,7 @@ func key(sort string) storage.Key {
 	return storage.Key{Bucket: 7, Token: uint64(ring.TokenOf(7, []byte("p"))), Partition: []byte("p"), Sort: []byte(sort)}
 }
 
-// hint stores a new version of an item as a stand-in's copy for the target.
+// hint stores a new version of an item as a fallback copy, with a hint for target.
 func (g *rig) hint(target ring.NodeID, sort string, size int) {
 	g.t.Helper()
 	h, err := g.clock.Now()
@@ -170,7 +171,7 @@ func (g *rig) hint(target ring.NodeID, sort string, size int) {
 func (g *rig) hints(target ring.NodeID, n, size int) (sorts []string) {
 	g.t.Helper()
 	for i := range n {
-		s := fmt.Sprintf("%03d", (i*37)%1000) // not in the order of keys
+		s := fmt.Sprintf("%03d", (i*37)%1000) // creation order differs from key order
 		g.hint(target, s, size)
 		sorts = append(sorts, s)
 	}
@@ -198,7 +199,7 @@ func (g *rig) got(id ring.NodeID) []string {
 	return slices.Clone(g.taken[id])
 }
 
-// pause lets the time of the bubble pass.
+// pause advances fake time by d and waits for the bubble's goroutines to block.
 func pause(d time.Duration) {
 	time.Sleep(d)
 	synctest.Wait()
@@ -306,7 +307,7 @@ func TestReplayStopsWhenTheTargetGoesDownAndGoesOnWhenItIsWoken(t *testing.T) {
 }
 
 func TestReplayIsThrottled(t *testing.T) {
-	for _, size := range []int{100, 5_000, 100_000} { // a batch has 64 items, or a mebibyte
+	for _, size := range []int{100, 5_000, 100_000} { // batches are limited to 64 items or 1 MiB
 		synctest.Test(t, func(t *testing.T) {
 			const total = 2_000_000
 			g := newRig(t, slowly)
@@ -373,7 +374,7 @@ func TestOnlyOwnersKeepRecords(t *testing.T) {
 		synctest.Test(t, func(t *testing.T) {
 			g := newRig(t, func(o *Options) { rigOf(o).owner = owner })
 			g.hint(peer, "a", 10)
-			g.hint(other, "a", 10) // the same record stands in for two
+			g.hint(other, "a", 10) // one record now has hints for two targets
 			g.setDown(other, true)
 			g.run()
 			pause(10 * time.Millisecond)
@@ -415,7 +416,7 @@ func TestReplayResumesAfterRestart(t *testing.T) {
 	})
 }
 
-// torn is a store in which the hints of some items can't be read: their own bytes, or the record behind them.
+// torn is a hint store that simulates corruption of one item's hint and another item's record.
 type torn struct {
 	*storage.HintStore
 	hint, record string
