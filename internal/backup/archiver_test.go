@@ -21,7 +21,7 @@ func TestResumeRequestsCoverForSpooledChanges(t *testing.T) {
 	for name, c := range map[string]struct {
 		complete           bool
 		archived, spooled  int64
-		endsAt, beginsFrom int64 // 0: nothing is asked for
+		endsAt, beginsFrom int64 // 0 means that no coverage is requested
 	}{
 		"killed":                               {false, 3, 5, 3, 5},
 		"stopped, and the archive had all":     {true, 5, 5, 0, 5},

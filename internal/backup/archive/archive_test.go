@@ -19,7 +19,7 @@ import (
 
 var key = Key{1, 2, 3}
 
-// fixedRand is randomness that is the same in each run.
+// fixedRand returns a deterministic random source.
 func fixedRand() io.Reader { return rand.NewChaCha8([32]byte{7}) }
 
 // readFrom reads an object that is in memory.
@@ -37,7 +37,7 @@ func must(t testing.TB, err error) {
 	}
 }
 
-// pack makes an object of the log with a slice of these items.
+// pack returns a sealed log object with one segment that contains items.
 func pack(t testing.TB, name string, items []Item) []byte {
 	t.Helper()
 	var packed bytes.Buffer
@@ -62,7 +62,8 @@ func pack(t testing.TB, name string, items []Item) []byte {
 	return b
 }
 
-// boundary is the one before a second after the 4th of May 2026, 12:00.
+// boundary returns the HLC boundary just before the given second, counted from 2026-05-04 12:00
+// UTC.
 func boundary(second int64) causal.HLC { return causal.NewHLC((1777896000+second)*1000, 0) - 1 }
 
 func unpack(k Key, name string, object []byte) (log LogHeader, items []Item, err error) {
@@ -193,7 +194,8 @@ func TestNames(t *testing.T) {
 	}
 }
 
-// TestPacked names objects of two processes, some of which are in packs.
+// TestPacked checks ContainedInPacks on the objects of two processes, some of which were merged
+// into packs.
 func TestPacked(t *testing.T) {
 	name := func(process, number, with uint64) Name {
 		return Name{Kind: KindLog, Process: process, Number: number, NumEarlierMerged: with}
@@ -229,7 +231,7 @@ func TestFullBackupHeader(t *testing.T) {
 
 var rewrite = flag.Bool("rewrite", false, "write the golden files anew, with a format that is new")
 
-// TestGolden reads an object of each format that there ever was.
+// TestGolden checks that objects in every past and present format remain readable.
 func TestGolden(t *testing.T) {
 	const name, file = "log/golden", "testdata/log-1.hex"
 	items := []Item{{1, []byte("\x10key"), []byte("state")}, {2, []byte("\xf0other"), bytes.Repeat([]byte("again "), 100)}}
@@ -260,7 +262,8 @@ func TestGolden(t *testing.T) {
 	}
 }
 
-// FuzzItems gives the blocks of an object any bytes, as if somebody had the key.
+// FuzzItems decodes correctly sealed objects with arbitrary contents, which anyone who has the key
+// could create.
 func FuzzItems(f *testing.F) {
 	var packed bytes.Buffer
 	var p Packer

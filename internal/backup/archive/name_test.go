@@ -9,7 +9,8 @@ import (
 	"time"
 )
 
-// TestPackedMatchesDefinition compares Packed with a quadratic search, on packs that overlap and nest.
+// TestPackedMatchesDefinition compares ContainedInPacks with a quadratic search, on packs that
+// overlap and nest.
 func TestPackedMatchesDefinition(t *testing.T) {
 	r := rand.New(rand.NewPCG(1, 2))
 	for range 2000 {

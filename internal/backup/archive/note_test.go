@@ -12,7 +12,7 @@ import (
 	"github.com/starling-db/starling/causal"
 )
 
-// note makes an object with nothing but a head, and opens it.
+// note seals and opens an object that has a header and no blocks.
 func note(t testing.TB, about []byte) *Object {
 	t.Helper()
 	object, _, err := key.Seal("note/a", fixedRand(), about, Blocks{})
@@ -86,7 +86,8 @@ func TestRetentionRuleNames(t *testing.T) {
 	}
 }
 
-// FuzzNotes reads any bytes as each kind of note. What can be read is what is written.
+// FuzzNotes decodes arbitrary bytes as each kind of note. Any input that decodes must re-encode to
+// the same bytes.
 func FuzzNotes(f *testing.F) {
 	f.Add(AppendCoverage(nil, Spans{{1, 2}, {4, 5}}))
 	f.Add(RetentionRule{RetainPoint, 7, 0}.Append(nil))

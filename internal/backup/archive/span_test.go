@@ -8,7 +8,7 @@ import (
 	"github.com/starling-db/starling/causal"
 )
 
-// coveredInstants are the readings up to 40 that lie in some spans, one by one.
+// coveredInstants reports, for each timestamp below 40, whether spans covers it.
 func coveredInstants(spans Spans) (out [40]bool) {
 	for h := range out {
 		out[h] = slices.ContainsFunc(spans, func(s Span) bool { return int(s.From) < h && h <= int(s.End) })
@@ -18,12 +18,12 @@ func coveredInstants(spans Spans) (out [40]bool) {
 
 func randomSpans(rng *rand.Rand) (out []Span) {
 	for range rng.IntN(5) {
-		out = append(out, Span{causal.HLC(rng.IntN(40)), causal.HLC(rng.IntN(40))}) // some of them end before they begin
+		out = append(out, Span{causal.HLC(rng.IntN(40)), causal.HLC(rng.IntN(40))}) // may be inverted
 	}
 	return out
 }
 
-// TestSpans holds them against sets of moments.
+// TestSpans checks the span operations against explicit sets of timestamps.
 func TestSpans(t *testing.T) {
 	rng := rand.New(rand.NewPCG(5, 5))
 	for range 3000 {

@@ -10,7 +10,7 @@ import (
 	"github.com/starling-db/starling/test/memarchive"
 )
 
-// changedKeys are the values that one node has archived in slices behind a second.
+// changedKeys returns the values in the log segments that a node archived after second since.
 func changedKeys(t *testing.T, p *memarchive.Backend, node byte, since int) (out []string) {
 	t.Helper()
 	must(t, ForEachChange(t.Context(), p.Store(), key, [16]byte{node}, 7, second(since), func(i archive.Item) error {
@@ -23,8 +23,8 @@ func changedKeys(t *testing.T, p *memarchive.Backend, node byte, since int) (out
 	return out
 }
 
-// TestChanges checks that, from any second, Changes yields all later writes of a node's processes
-// and none of other nodes.
+// TestChanges checks that, from any second, ForEachChange yields all later writes of a node's
+// processes and none of other nodes.
 func TestChanges(t *testing.T) {
 	p := memarchive.New()
 	var want [30]string

@@ -22,10 +22,10 @@ import (
 
 var key = archive.Key{1}
 
-// second is the boundary before a second after the 4th of May 2026, 12:00.
+// second returns the HLC boundary just before second n, counted from 2026-05-04 12:00 UTC.
 func second(n int) causal.HLC { return archive.BoundaryBefore(time.Unix(1777896000+int64(n), 0)) }
 
-// in is a time within the second that begins there.
+// in returns a timestamp within second n.
 func in(n int) causal.HLC { return second(n) + 1000 }
 
 func must(t testing.TB, err error) {
@@ -35,7 +35,7 @@ func must(t testing.TB, err error) {
 	}
 }
 
-// write is a version of an item that knows of none before it.
+// write is a version of an item with an empty causal history.
 type write struct {
 	leaf  uint16
 	value string
@@ -65,7 +65,7 @@ func (w *writer) seal(name archive.Name, about []byte, sizes []int, blocks io.Re
 	must(w.t, w.place.Store().Create(w.t.Context(), name.String(), object, size))
 }
 
-// log writes slices; the writes of each are those that it shows.
+// log writes a log object that contains the given segments and their writes.
 func (w *writer) log(frontier, archived causal.HLC, slicesOf map[archive.Segment][]write) {
 	w.t.Helper()
 	w.number++
@@ -105,7 +105,7 @@ func (w *writer) reached() causal.HLC {
 	return end
 }
 
-// fullBackup writes one with a single range.
+// fullBackup writes a full backup with a single range.
 func (w *writer) fullBackup(r archive.Range, writes ...write) {
 	w.t.Helper()
 	w.number++
@@ -122,7 +122,7 @@ func (w *writer) fullBackup(r archive.Range, writes ...write) {
 		p.BlockSizes, &blocks)
 }
 
-// values are those of bucket 7 at a time, by leaf.
+// values returns the values of bucket 7 as of at, by Merkle leaf.
 func values(t testing.TB, h *History, at, created, begins causal.HLC) (map[uint16][]string, error) {
 	t.Helper()
 	cut, err := h.PlanCut(t.Context(), Bucket{ID: 7, Created: created}, at, begins)
@@ -219,14 +219,15 @@ func TestFullBackupSupersedesLogBeforeWatermark(t *testing.T) {
 	}
 }
 
-// TestFrontierWaitsForMembers: for one that has archived less, or nothing yet, and not for one that has left.
+// TestFrontierWaitsForMembers checks that the frontier waits for a member that lags or has archived
+// nothing yet, but not for one that has left.
 func TestFrontierWaitsForMembers(t *testing.T) {
 	all := []archive.MemberProgress{{Node: [16]byte{1}}, {Node: [16]byte{2}}, {Node: [16]byte{3}}}
 	left := all[:2]
 	for name, c := range map[string]struct {
 		members  []archive.MemberProgress
-		third    bool // it has told something
-		frontier int  // that the others know of
+		third    bool // whether node 3 has written a log object
+		frontier int  // the frontier that node 2 reports
 		want     int
 	}{
 		"behind":          {all, true, 2, 3},
@@ -249,7 +250,7 @@ func TestFrontierWaitsForMembers(t *testing.T) {
 
 func TestInexact(t *testing.T) {
 	for name, c := range map[string]struct {
-		covers []archive.Segment // by the others, of process 33
+		covers []archive.Segment // segments that peers archived on behalf of process 33
 		want   map[int]int       // 0: exact
 	}{
 		"nobody knows":           {nil, map[int]int{1: 0, 2: 5, 4: 5, 5: 0, 6: 0}},
@@ -318,7 +319,8 @@ func TestMetadataNames(t *testing.T) {
 	}
 }
 
-// TestObjectsWithEqualEnds: one that only says how far a node is may end with the one before.
+// TestObjectsWithEqualEnds checks that log objects with the same end time are ordered by number. An
+// object that only reports progress may end at the same time as its predecessor.
 func TestObjectsWithEqualEnds(t *testing.T) {
 	place := memarchive.New()
 	a := &writer{t, place, 1, 11, 0, []archive.MemberProgress{{Node: [16]byte{1}}}}
