@@ -30,7 +30,7 @@ func newLedgerCluster(t *testing.T, nodes int) *ledgerCluster {
 
 func (k *ledgerCluster) tick() {
 	k.now = k.now.Add(time.Second)
-	for range 2 { // what one has learnt by the first is told by the second
+	for range 2 { // the second pass propagates updates from the first
 		for from, l := range k.ledgers {
 			for to, other := range k.ledgers {
 				if from != to {
@@ -69,11 +69,12 @@ func TestFrontierFollowsSlowestMember(t *testing.T) {
 	k.tick()
 	k.checkFrontier(1, 30, 2)
 	k.checkFrontier(2, 30, 0)
-	k.ledgers[id(1)].applyReport(id(2), 2, &pb.ArchiveReport{Archived: 20}, k.now) // sent before
+	k.ledgers[id(1)].applyReport(id(2), 2, &pb.ArchiveReport{Archived: 20}, k.now) // a stale report
 	k.checkFrontier(1, 30, 2)
 }
 
-// TestDeadMemberChangesAreArchived: it holds the frontier back until all others have archived what they had from it.
+// TestDeadMemberChangesAreArchived checks that a dead member holds back the frontier until all
+// other members have archived the writes that they received from it.
 func TestDeadMemberChangesAreArchived(t *testing.T) {
 	k := newLedgerCluster(t, 3)
 	for _, l := range k.ledgers {
@@ -97,7 +98,8 @@ func TestDeadMemberChangesAreArchived(t *testing.T) {
 	k.checkFrontier(1, 90, 0)
 	k.checkFrontier(2, 90, 0)
 
-	// It is back. What only its disk had is not waited for, and goes to the archive all the same.
+	// Member 3 restarts. Writes that exist only on its disk do not hold back the frontier, but are
+	// still archived.
 	back := newProgressLedger(id(3), 33)
 	back.archivedUntil, back.idleUntil = 30, 85
 	back.endedProcesses[3] = &endedProcess{node: id(3), archivedUntil: 30}
@@ -119,7 +121,7 @@ func TestDeadMemberChangesAreArchived(t *testing.T) {
 }
 
 // The successor of a killed process reports no more progress than its predecessor until all members
-// have covered the predecessor.
+// have taken over the predecessor's writes.
 func TestRestartRequestsCover(t *testing.T) {
 	k := newLedgerCluster(t, 3)
 	next := newProgressLedger(id(3), 33)
@@ -140,7 +142,8 @@ func TestRestartRequestsCover(t *testing.T) {
 	k.checkFrontier(3, 80, 0)
 }
 
-// TestPartitionedMemberRejoinsFrontier: the others waited for it no longer, and do again.
+// TestPartitionedMemberRejoinsFrontier checks that the frontier advances without a partitioned
+// member, and waits for that member again once the partition heals.
 func TestPartitionedMemberRejoinsFrontier(t *testing.T) {
 	k := newLedgerCluster(t, 3)
 	third := k.ledgers[id(3)]
@@ -155,7 +158,7 @@ func TestPartitionedMemberRejoinsFrontier(t *testing.T) {
 	}
 	for range 12 {
 		k.tick()
-		// Cut off from both, it can't go on alone.
+		// Member 3 is partitioned from both peers, so it must not advance its frontier.
 		third.archivedUntil = 70
 		third.markTakenOver(1)
 		third.markTakenOver(2)
@@ -222,7 +225,8 @@ func TestASlowMemberMustCover(t *testing.T) {
 	k.checkFrontier(1, 90, 0)
 }
 
-// TestStartingNodeWaitsForPeers: it has yet to meet the others, and must not take them for dead.
+// TestStartingNodeWaitsForPeers checks that a node does not presume its peers dead before it has
+// had a chance to contact them.
 func TestStartingNodeWaitsForPeers(t *testing.T) {
 	k := newLedgerCluster(t, 3)
 	for _, l := range k.ledgers {
@@ -242,7 +246,8 @@ func TestStartingNodeWaitsForPeers(t *testing.T) {
 	k.checkFrontier(1, 80, 2)
 }
 
-// TestMemberFailsTwice: after it was only cut off, all must cover it anew.
+// TestMemberFailsTwice checks that if a member returns from a network partition and fails again,
+// all other members must repeat the takeover of its writes.
 func TestMemberFailsTwice(t *testing.T) {
 	k := newLedgerCluster(t, 3)
 	third := k.ledgers[id(3)]

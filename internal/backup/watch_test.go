@@ -24,7 +24,7 @@ func TestWatchStart(t *testing.T) {
 		archiving metadata.Archiving
 		from      time.Time
 		early     time.Duration
-		want      time.Time // the zero time: not yet
+		want      time.Time // zero if the feed cannot start yet
 		reason    pb.Reason
 		says      string
 	}{

@@ -63,7 +63,8 @@ func TestWatchEndsWhenASourceKeepsFailing(t *testing.T) {
 	timeout, broken := context.DeadlineExceeded, rpcerr.NotReady("the spool is unreadable")
 	for name, c := range map[string]struct {
 		departed bool
-		// fails returns the error of the nth ReadChanges call. A reply always announces more.
+		// fails returns the error of the nth ReadChanges call. Successful replies always report
+		// that more changes are available.
 		fails func(n int) error
 		want  pb.Reason // zero: the watch continues
 	}{

@@ -57,7 +57,8 @@ func TestOpenFallsBackToOlderVersions(t *testing.T) {
 		if got, err := readStates(t.Context(), s, "log/1"); err != nil || !slices.Equal(got, []string{"state"}) {
 			t.Errorf("%s: %q, %v", what, got, err)
 		}
-		// A failure to list the versions says nothing about the object. A denial leaves the damage.
+		// A transient failure to list versions must not be reported as a damaged or missing object.
+		// If listing is denied, the error from the current version is final.
 		for failure, isFinal := range map[error]bool{errors.New("connection reset"): false, store.ErrDenied: true} {
 			place.Fail(func(operation, _ string) error { return map[string]error{"list": failure}[operation] })
 			if _, err := readStates(t.Context(), s, "log/1"); err == nil || (isDamaged(err) || errors.Is(err, store.ErrNotFound)) != isFinal {

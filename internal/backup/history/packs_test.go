@@ -67,7 +67,8 @@ func BenchmarkHour(b *testing.B) {
 	}
 }
 
-// TestPacksReplaceOriginals reads packs, and not the objects that are in them.
+// TestPacksReplaceOriginals checks that packs are read instead of the log objects that they
+// contain.
 func TestPacksReplaceOriginals(t *testing.T) {
 	place := memarchive.New()
 	w := &writer{t: t, place: place, node: 1, process: 11}

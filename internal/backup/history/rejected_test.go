@@ -10,7 +10,7 @@ import (
 	"github.com/starling-db/starling/test/memarchive"
 )
 
-// linearID is a request id that is dated at a time.
+// linearID returns a request ID with the given timestamp.
 func linearID(t *testing.T, at causal.HLC) causal.RequestID {
 	id, err := causal.NewRequestID(at.Millis(), bytes.NewReader(bytes.Repeat([]byte{1}, 16)))
 	must(t, err)
@@ -42,7 +42,8 @@ func (w *writer) logState(t *testing.T, s causal.State) {
 	w.seal(name, l.Append(nil), p.BlockSizes, blocks)
 }
 
-// fullBackupState writes a full backup with one state, which ends at second 5 and has its floor at 3.
+// fullBackupState writes a full backup with one state. The backup ends at second 5, and its low
+// watermark is second 3.
 func (w *writer) fullBackupState(t *testing.T, s causal.State) {
 	p, blocks := packState(t, s)
 	r := archive.Range{LastLeaf: archive.NumLeaves - 1, LowWatermark: second(3), End: second(5),
@@ -60,7 +61,7 @@ func TestCutOmitsRejectedProposals(t *testing.T) {
 		w := causal.Write{RequestID: linearID(t, in(n)), Value: []byte(value)}
 		return causal.ApplyRegisterWrite(on, causal.Dot{Actor: 1, HLC: in(n)}, w, 0).WithBallot(ballot(n))
 	}
-	// refuse is the state that rejects, in second n, the write of second 4.
+	// refuse returns a state that records, at second n, the rejection of the write from second 4.
 	refuse := func(on causal.State, n int) causal.State {
 		return causal.RecordRejection(on, causal.Dot{Actor: 1, HLC: in(n)}, linearID(t, in(4))).WithBallot(ballot(n))
 	}

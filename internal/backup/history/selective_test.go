@@ -36,7 +36,7 @@ func uniformMix(n int) mix {
 	}
 }
 
-// workload writes the archive of one node, and remembers what each bucket holds.
+// workload writes the archive of one node, and records the expected contents of each bucket.
 type workload struct {
 	writer
 	rng  *rand.Rand

@@ -23,7 +23,8 @@ func accessWorld(t *testing.T, ticks ...int) (w *world, names []string) {
 	return w, names
 }
 
-// openRecording opens an archive whose cluster metadata names the given access copies in turn.
+// openRecording opens an archive whose cluster metadata refers to the given access copies,
+// round-robin.
 func (w *world) openRecording(m *memory, names []string) *Archive {
 	a := w.open(m)
 	next := make(chan string, len(names))

@@ -16,7 +16,7 @@ import (
 	"github.com/starling-db/starling/test/long"
 )
 
-// copyTo copies an archive to another place.
+// copyTo copies the archive to another store.
 func (w *world) copyTo(to *memory) (*CopyResult, error) {
 	a := w.open(w.memory)
 	other, err := a.OpenCopy(w.t.Context(), to.store())
@@ -27,7 +27,8 @@ func (w *world) copyTo(to *memory) (*CopyResult, error) {
 	return a.Copy(w.t.Context(), other, folder)
 }
 
-// checkCopy holds restores of a copy against those of the archive, and returns what can be restored from it.
+// checkCopy checks that restores from the copy match restores from the source, and that every
+// previously restorable tick is still restorable. It returns the copy's results by tick.
 func checkCopy(t *testing.T, w *world, to *memory, before []map[string]string) []map[string]string {
 	t.Helper()
 	want, got := w.restores(w.memory), w.restores(to)
@@ -42,7 +43,8 @@ func checkCopy(t *testing.T, w *world, to *memory, before []map[string]string) [
 	return got
 }
 
-// TestCopiesCanBeRestored copies archives that grow and are pruned, and breaks that again and again.
+// TestCopiesCanBeRestored copies archives that grow and are pruned, and repeatedly interrupts the
+// copy with simulated crashes.
 func TestCopiesCanBeRestored(t *testing.T) {
 	for seed := range uint64(long.Rounds(20)) {
 		w := newWorld(t, seed+100, 30)
@@ -101,7 +103,8 @@ func TestCopyRecordsCoverage(t *testing.T) {
 	}
 }
 
-// TestCopyIsComplete copies an archive to which nothing goes any more. Then the copy is like it.
+// TestCopyIsComplete checks that the copy of an archive that no longer receives uploads is
+// identical to its source.
 func TestCopyIsComplete(t *testing.T) {
 	w := newWorld(t, 120, 60)
 	must(t, w.open(w.memory).SetRule(t.Context(), folder,
@@ -119,14 +122,15 @@ func TestCopyIsComplete(t *testing.T) {
 		first.LatestRestorable != again.LatestRestorable {
 		t.Errorf("%+v, then %+v, %v", first, again, err)
 	}
-	to.remove(archive.MarkerName) // it has a salt of its own
+	to.remove(archive.MarkerName) // each marker has its own salt
 	w.memory.remove(archive.MarkerName)
 	if !maps.Equal(to.all(), w.memory.all()) {
 		t.Errorf("%d objects are %d in the copy", len(w.memory.Names()), len(to.Names()))
 	}
 }
 
-// TestCopySkipsDamagedObjects refuses times that need it.
+// TestCopySkipsDamagedObjects checks that Copy skips a damaged object, and that the copy rejects
+// restores to the times that need that object.
 func TestCopySkipsDamagedObjects(t *testing.T) {
 	w := newWorld(t, 121, 60)
 	before := w.restores(w.memory)
@@ -160,7 +164,8 @@ func TestCopySkipsDamagedObjects(t *testing.T) {
 	}
 }
 
-// TestCopyRestoresLostObjects copies an object back that the first archive has lost, while nodes write to it.
+// TestCopyRestoresLostObjects copies a lost object back to the original archive, to which nodes are
+// still writing.
 func TestCopyRestoresLostObjects(t *testing.T) {
 	w := newWorld(t, 126, 60)
 	to := newMemory()
@@ -183,7 +188,7 @@ func TestCopyRestoresLostObjects(t *testing.T) {
 	if err != nil || c.Objects != 1 {
 		t.Errorf("%+v, %v", c, err)
 	}
-	for range 5 { // nodes go on, and no note holds them back
+	for range 5 { // no coverage note may block restores of later uploads
 		w.memory = first
 		w.pass()
 	}

@@ -11,17 +11,17 @@ import (
 	"github.com/starling-db/starling/test/memarchive"
 )
 
-// memory is a place for objects that breaks when it is told to.
+// memory is an in-memory object store with fault injection.
 type memory struct {
 	*memarchive.Backend
-	now     time.Time // what the clock shows to the test
-	written time.Time // when all objects were, as it says
+	now     time.Time // the simulated current time
+	written time.Time // the modification time reported for every object
 
 	mu sync.Mutex
-	// changes counts creates and deletes. If breaks is not 0, the change with that number
-	// and all later ones have no effect.
+	// changes counts creates and deletes. If the second field is nonzero, it simulates a crash: the
+	// change with that number and all later ones have no effect.
 	changes, breaks int
-	read            map[string]bool // names of what was read
+	read            map[string]bool // names of the objects that were read
 }
 
 var errBroken = errors.New("the power is gone")
@@ -48,14 +48,14 @@ func (m *memory) note(operation, name string) error {
 	return nil
 }
 
-// clone is a copy that is changed by itself.
+// clone returns an independent copy of m.
 func (m *memory) clone() *memory {
 	c := wrapped(m.Clone())
 	c.now = m.now
 	return c
 }
 
-// store tells when objects were written, too.
+// store returns a Store whose listings include modification times.
 func (m *memory) store() *store.Store {
 	var s memarchive.Overrides
 	s.List = func(ctx context.Context, prefix, after string) iter.Seq2[store.Entry, error] {
@@ -70,14 +70,14 @@ func (m *memory) store() *store.Store {
 	return s.Apply(m.Store())
 }
 
-// put has an object have other bytes, or makes it.
+// put creates or overwrites an object.
 func (m *memory) put(name string, object []byte) {
 	m.Change(name, func([]byte) []byte { return object })
 }
 
 func (m *memory) remove(name string) { m.put(name, nil) }
 
-// all are all objects with their bytes.
+// all returns the contents of all objects by name.
 func (m *memory) all() map[string]string {
 	out := make(map[string]string)
 	for _, name := range m.Names() {

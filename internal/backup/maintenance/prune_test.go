@@ -19,7 +19,7 @@ import (
 
 const day = 24 * time.Hour
 
-// retentionPolicy is what is to stay of a world.
+// retentionPolicy describes the times that must remain restorable after a prune.
 type retentionPolicy struct {
 	retention time.Duration
 	points    []int // ticks
@@ -35,7 +35,8 @@ func randomPolicy(w *world, rng *rand.Rand) (out retentionPolicy) {
 	return out
 }
 
-// retains says whether a tick is to stay restorable, by another way than the package has.
+// retains reports whether a tick must remain restorable. It is an oracle, independent of the
+// package's implementation.
 func (w retentionPolicy) retains(now, tickOf int) bool {
 	perDay := int(day / tick)
 	if tickOf >= now-int(max(w.retention, day)/tick) || slices.Contains(w.points, tickOf) {
@@ -44,7 +45,8 @@ func (w retentionPolicy) retains(now, tickOf int) bool {
 	return tickOf%perDay == 0 && tickOf > now-w.days*perDay
 }
 
-// setRules keeps the points of a wish that can be restored, and returns those alone.
+// setRules stores the policy's retention rules in the archive. It returns the policy without the
+// restore points that were rejected as unrestorable.
 func (w retentionPolicy) setRules(t *testing.T, a *Archive) retentionPolicy {
 	var points []int
 	for i, tickOf := range w.points {
@@ -80,7 +82,8 @@ func prune(ctx context.Context, a *Archive, retention time.Duration) (*PrunePlan
 	return p, err
 }
 
-// TestPrunePreservesRetainedTimes prunes random archives, breaks that somewhere, and does it again.
+// TestPrunePreservesRetainedTimes prunes random archives, interrupts the prune at a random point,
+// and runs it again.
 func TestPrunePreservesRetainedTimes(t *testing.T) {
 	seeds, deleted := uint64(long.Rounds(40)), 0
 	for seed := range seeds {
@@ -115,7 +118,7 @@ func TestPrunePreservesRetainedTimes(t *testing.T) {
 	}
 }
 
-// TestPruneWithACrashAtEachDelete breaks each change of an archive in turn.
+// TestPruneWithACrashAtEachDelete simulates a crash at each create or delete of a prune.
 func TestPruneWithACrashAtEachDelete(t *testing.T) {
 	long.Test(t)
 	w := newWorld(t, 3, 50)
@@ -138,7 +141,8 @@ func TestPruneWithACrashAtEachDelete(t *testing.T) {
 	}
 }
 
-// TestPruneDeletesUnneededObjects counts what stays and no restore reads.
+// TestPruneDeletesUnneededObjects bounds the number of objects that survive a prune although no
+// restore reads them.
 func TestPruneDeletesUnneededObjects(t *testing.T) {
 	w := newWorld(t, 5, 160)
 	p, err := prune(t.Context(), w.open(w.memory), 2*day)
@@ -158,7 +162,8 @@ func TestPruneDeletesUnneededObjects(t *testing.T) {
 			idle = append(idle, name)
 		}
 	}
-	// Some of each node show that none is missing, and the log is kept from the lowest floor of all bases on.
+	// A few objects per node are kept to prove that none is missing, and the log is kept from the
+	// minimum low watermark of all full backups.
 	if len(idle) > 3*nodes {
 		t.Errorf("of %d objects no restore reads %d: %q", len(w.memory.Names()), len(idle), idle)
 	}
@@ -179,7 +184,7 @@ func TestPruneSparesTheLastDay(t *testing.T) {
 			}
 		}
 	}
-	// What was written a moment ago is spared, whatever time it tells of.
+	// Recently uploaded objects are kept, regardless of the time range that they cover.
 	w.memory.written = w.memory.now.Add(-time.Hour)
 	if p, err := w.open(w.memory).PlanPrune(t.Context(), folder, 0); err != nil ||
 		len(p.UnneededFullBackups)+len(p.UnneededLogs)+len(p.UnneededMetadata) > 0 {
@@ -191,7 +196,7 @@ func TestPruneSparesTheLastDay(t *testing.T) {
 // no full backup for two days.
 func TestPruneKeepsNewestFullBackups(t *testing.T) {
 	w := newWorld(t, 12, 100)
-	newest := make(map[int]archive.Name) // by column
+	newest := make(map[int]archive.Name) // by token range
 	a := w.open(w.memory)
 	a.opts.ParseMetadata = func([]byte) (Metadata, error) {
 		return Metadata{Buckets: []Bucket{{ID: 99, Created: at(w.now - 1), Dropped: causal.MaxHLC}}}, nil
@@ -226,7 +231,8 @@ func TestPruneKeepsNewestFullBackups(t *testing.T) {
 	}
 }
 
-// TestPruneOfAnArchiveThatEnded keeps its last days for ever.
+// TestPruneOfAnArchiveThatEnded checks that an archive that no longer receives uploads keeps its
+// last retention period indefinitely.
 func TestPruneOfAnArchiveThatEnded(t *testing.T) {
 	w := newWorld(t, 8, 100)
 	before := w.restores(w.memory)
@@ -315,7 +321,8 @@ func TestPruneSkipsUnreadableObjects(t *testing.T) {
 	}
 }
 
-// TestPruneDeletesPackedOriginals leaves the single objects of a pack that can't be read.
+// TestPruneDeletesPackedOriginals checks that prune deletes the log objects that a pack contains,
+// unless the pack is unreadable.
 func TestPruneDeletesPackedOriginals(t *testing.T) {
 	w := newWorld(t, 13, 100)
 	unneeded := func() []string {
@@ -330,7 +337,7 @@ func TestPruneDeletesPackedOriginals(t *testing.T) {
 	before := unneeded()
 	var pack archive.Name
 	var single string
-	for _, name := range w.memory.Names() { // some pack that is needed, and an object that is in it
+	for _, name := range w.memory.Names() { // find a retained pack and one of its log objects
 		n, ok := archive.ParseName(strings.TrimPrefix(name, folder+"/"))
 		if ok && n.NumEarlierMerged > 0 && n.End > at(w.now-36) && n.End < at(w.now-13) &&
 			!slices.Contains(before, n.String()) {
@@ -351,7 +358,7 @@ func TestPruneDeletesPackedOriginals(t *testing.T) {
 	}
 }
 
-// TestPruneDetectsConcurrentRuleChange keeps a time after a plan was made.
+// TestPruneDetectsConcurrentRuleChange adds a restore point between PlanPrune and Apply.
 func TestPruneDetectsConcurrentRuleChange(t *testing.T) {
 	w := newWorld(t, 11, 100)
 	a := w.open(w.memory)
@@ -364,7 +371,8 @@ func TestPruneDetectsConcurrentRuleChange(t *testing.T) {
 	}
 }
 
-// TestFindBackupUses holds which bases are used against a look at each time by itself.
+// TestFindBackupUses compares the full backups selected for restores with an oracle that evaluates
+// each time separately.
 func TestFindBackupUses(t *testing.T) {
 	rng := rand.New(rand.NewPCG(1, 1))
 	for range 200 {

@@ -24,7 +24,8 @@ func verify(t *testing.T, w *world, m *memory) *Report {
 	return r
 }
 
-// TestVerifyReportsRestorableTimes holds what it says against restores, before and after a prune.
+// TestVerifyReportsRestorableTimes compares the report of Verify with actual restores, before and
+// after a prune.
 func TestVerifyReportsRestorableTimes(t *testing.T) {
 	for seed := range uint64(long.Rounds(20)) {
 		w := newWorld(t, seed+50, 80)
@@ -60,7 +61,7 @@ func TestVerifyFindsMissingObjects(t *testing.T) {
 		before := w.restores(w.memory)
 		m := w.memory.clone()
 		names := slices.DeleteFunc(m.Names(), func(name string) bool { return !strings.Contains(name, "/log/") })
-		// The last objects of a process are not missed, so one from the middle goes.
+		// The loss of a process's last objects is not detected, so remove one from the middle.
 		at1 := len(names) / 4
 		for !hasConsecutiveNeighbors(names, at1) {
 			at1 += 1 + rng.IntN(3)
@@ -96,7 +97,7 @@ func hasConsecutiveNeighbors(names []string, i int) bool {
 		numbers[0].Number+1 == numbers[1].Number && numbers[1].Number+1 == numbers[2].Number
 }
 
-// TestVerifyFindsDamage changes a byte of the head, or of the data, of one object of each kind.
+// TestVerifyFindsDamage corrupts one byte in the header or the data of one object of each kind.
 func TestVerifyFindsDamage(t *testing.T) {
 	w := newWorld(t, 90, 60)
 	before := w.restores(w.memory)
@@ -128,7 +129,7 @@ func TestVerifyFindsDamage(t *testing.T) {
 			if found := len(heads.Problems) > 0; found != (head || kind == "/cluster/") {
 				t.Errorf("%s, head %t: without a look at the data: %+v", kind, head, heads.Problems)
 			}
-			m.remove(name) // restores stop at what is damaged
+			m.remove(name) // a restore aborts on a damaged object
 			for i, got := range w.restores(m) {
 				if i%looked == 0 && hasTime(r.Restorable, at(i)) && !maps.Equal(got, before[i]) {
 					t.Errorf("%s, tick %d: %v, and it was %v", kind, i, got, before[i])

@@ -25,13 +25,14 @@ import (
 	"github.com/starling-db/starling/test/long"
 )
 
-// A world is the archive of a cluster that never was, with all that was written there, to hold restores against.
+// These tests simulate a cluster that writes an archive. The simulation records every write, and so
+// serves as an oracle for restores.
 const (
 	tick    = 2 * time.Hour
 	folder  = "00112233445566778899aabbccddeeff"
 	nodes   = 3
-	keysOf  = 6 // in a bucket
-	columns = 4 // into which bases cut the tokens
+	keysOf  = 6 // keys per bucket
+	columns = 4 // token ranges into which full backups are split
 )
 
 var (
@@ -41,7 +42,7 @@ var (
 
 func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
 
-// at is the boundary at the end of a tick.
+// at returns the segment boundary at the end of a tick.
 func at(ticks int) causal.HLC {
 	return archive.BoundaryBefore(beginning.Add(time.Duration(ticks) * tick))
 }
@@ -52,18 +53,18 @@ type write struct {
 	state  causal.State // one version
 }
 
-// writer is a node.
+// writer is the archiving state of one simulated node.
 type writer struct {
 	id              [16]byte
 	process, number uint64
 	bases           uint64
 	archived        causal.HLC
 	pending         []part
-	unpacked        []archive.Name // objects since the last pack, and what they have
+	unpacked        []archive.Name // objects since the last pack; their segments are below
 	parts           []part
 }
 
-// part is a slice with its items.
+// part is a log segment with its items.
 type part struct {
 	archive.Segment
 	items []archive.Item
@@ -77,12 +78,12 @@ type world struct {
 	memory  *memory
 	now     int // ticks
 	nodes   []*writer
-	writes  []write // in their order
+	writes  []write // in write order
 	buckets []Bucket
-	// document is when the last one was written, and told what it had.
+	// The tick and the content of the latest cluster metadata upload.
 	document int
 	told     string
-	wide     []archive.Span // times that the log tells vaguely
+	wide     []archive.Span // time ranges that the log cannot restore exactly
 	packs    bool
 }
 
@@ -93,7 +94,7 @@ func must(t testing.TB, err error) {
 	}
 }
 
-// newWorld lets so many ticks pass.
+// newWorld returns a simulation that has run for the given number of ticks.
 func newWorld(t testing.TB, seed uint64, ticks int) *world {
 	w := &world{t: t, rng: rand.New(rand.NewPCG(seed, 1)), memory: newMemory(), document: -1, packs: seed%3 > 0}
 	for i := range nodes {
@@ -114,7 +115,7 @@ func newWorld(t testing.TB, seed uint64, ticks int) *world {
 	return w
 }
 
-// Read draws random bytes.
+// Read fills p with pseudorandom bytes.
 func (w *world) Read(p []byte) (int, error) {
 	for i := range p {
 		p[i] = byte(w.rng.Uint32())
@@ -122,7 +123,7 @@ func (w *world) Read(p []byte) (int, error) {
 	return len(p), nil
 }
 
-// pass lets a tick pass.
+// pass advances the simulation by one tick.
 func (w *world) pass() {
 	w.now++
 	w.memory.now = beginning.Add(time.Duration(w.now) * tick)
@@ -146,8 +147,8 @@ func (w *world) pass() {
 			n.pending = append(n.pending, w.slice(at(w.now-1), n.process, keys))
 		}
 		switch w.rng.IntN(8) {
-		case 0: // it waits
-		case 1: // the answer is lost, and it tries again later
+		case 0: // the node postpones the upload
+		case 1: // the response is lost, so the node retries later
 			was := *n
 			w.upload(n)
 			*n = was
@@ -179,12 +180,12 @@ func (w *world) write(h causal.HLC, bucket uint64, key int) {
 	if !v.Tombstone {
 		v.Value = fmt.Appendf(nil, "%d", len(w.writes))
 	}
-	// Keys begin with their token, of which columns have equal parts.
+	// Each key starts with its token. Full backups split the token space into equal ranges.
 	text := string(binary.BigEndian.AppendUint64(nil, uint64(key)<<61|uint64(key))) + "key"
 	w.writes = append(w.writes, write{bucket, text, causal.State{Versions: []causal.Version{v}}})
 }
 
-// slice has some keys as they are at the end of this tick.
+// slice returns a log segment with the states of the given keys at the end of the current tick.
 func (w *world) slice(from causal.HLC, process uint64, keys []write) part {
 	p := part{Segment: archive.Segment{From: from, End: at(w.now), Process: process}}
 	have := w.truth(at(w.now))
@@ -200,7 +201,7 @@ func (w *world) slice(from causal.HLC, process uint64, keys []write) part {
 	return p
 }
 
-// truth is what all buckets that there ever were held at a time, with what was deleted.
+// truth returns the state of every item at time h, including tombstones and dropped buckets.
 func (w *world) truth(h causal.HLC) map[uint64]map[string]causal.State {
 	out := make(map[uint64]map[string]causal.State)
 	for _, o := range w.writes {
@@ -260,7 +261,8 @@ func (w *world) upload(n *writer) {
 	n.number, n.archived, n.pending = n.number+1, at(w.now), nil
 }
 
-// createLog writes some slices, and that all up to the end of the name is there.
+// createLog uploads a log object with the given segments. Its header reports the node as archived
+// up to name.End.
 func (w *world) createLog(name archive.Name, parts []part) {
 	log := archive.LogHeader{Frontier: w.nodes[0].archived, ArchivedUntil: name.End}
 	for _, o := range w.nodes {
@@ -272,7 +274,7 @@ func (w *world) createLog(name archive.Name, parts []part) {
 	w.create(name.String(), log.Append(nil), blocks)
 }
 
-// writePack packs what a node has uploaded since it did so last.
+// writePack combines the log objects that a node has uploaded since its last pack.
 func (w *world) writePack(n *writer) {
 	if len(n.unpacked) < 2 {
 		return
@@ -295,7 +297,7 @@ func (w *world) create(name string, about []byte, blocks archive.Blocks) {
 	must(w.t, w.memory.store().Replace(w.t.Context(), folder+"/"+name, object, size)) // older nodes overwrite an object when they retry
 }
 
-// fullBackup copies a part of the tokens, and sometimes the next one, too.
+// fullBackup uploads a full backup of one token range, and sometimes of the following ranges too.
 func (w *world) fullBackup(column int) {
 	n := w.nodes[w.rng.IntN(nodes)]
 	var b archive.FullBackupHeader
@@ -327,7 +329,7 @@ func (w *world) fullBackup(column int) {
 	n.bases++
 }
 
-// copied is a range as it was at its end. Of what was deleted before its floor nothing is left.
+// copied returns the items in r as of r.End. It omits tombstones at or below r's low watermark.
 func (w *world) copied(buckets []uint64, r archive.Range) (p part) {
 	have := w.truth(r.End)
 	for _, id := range buckets {
@@ -344,7 +346,8 @@ func (w *world) copied(buckets []uint64, r archive.Range) (p part) {
 	return p
 }
 
-// changeBuckets makes and drops some, and writes a document if they are others than before.
+// changeBuckets randomly creates and drops buckets, and uploads the cluster metadata if it has
+// changed.
 func (w *world) changeBuckets() {
 	inside := at(w.now) - causal.HLC(1+w.rng.Uint64N(1e9))
 	if w.rng.IntN(12) == 0 {
@@ -355,7 +358,7 @@ func (w *world) changeBuckets() {
 	}
 	told := Metadata{Cluster: "shop", Archiving: true, ArchivingChangedAt: at(0), LogStart: at(0)}
 	for _, b := range w.buckets {
-		if b.Dropped > at(w.now-5) { // others are forgotten
+		if b.Dropped > at(w.now-5) { // buckets dropped earlier are purged
 			told.Buckets = append(told.Buckets, b)
 		}
 	}
@@ -374,11 +377,11 @@ func (w *world) changeBuckets() {
 
 func parseMetadata(document []byte) (t Metadata, err error) { return t, json.Unmarshal(document, &t) }
 
-// open is the upkeep of what is in a memory.
+// open opens the archive in m for maintenance.
 func (w *world) open(m *memory) *Archive {
 	w.t.Helper()
 	var drawing sync.Mutex
-	n := w.opened.Add(1) // each run of a command generates other names for its notes
+	n := w.opened.Add(1) // each run of a command must generate distinct note names
 	drawn := rand.NewChaCha8([32]byte{9, byte(n), byte(n >> 8), byte(n >> 16)})
 	a, err := Open(w.t.Context(), Options{Store: m.store(), Key: worldKey, Now: func() time.Time { return m.now }, ParseMetadata: parseMetadata, Rand: readerFunc(func(p []byte) (int, error) {
 		drawing.Lock()
@@ -463,7 +466,7 @@ func restoredBucket(ctx context.Context, past *history.History, b history.Bucket
 	return err
 }
 
-// expected is what a restore to a time must give if the log tells that exactly.
+// expected returns the result that a restore to h must yield if the log is exact at that time.
 func (w *world) expected(h causal.HLC) map[string]string {
 	var ids []uint64
 	out := make(map[string]string)
@@ -483,10 +486,11 @@ func (w *world) expected(h causal.HLC) map[string]string {
 	return out
 }
 
-// looked is that one tick of so many is looked at. Days begin at such ticks.
+// looked is the interval, in ticks, at which restores are checked. Every day starts at such a tick.
 const looked = 4
 
-// restores are what restores to the ends of those ticks give; nil where there is none.
+// restores returns the result of a restore to the end of each sampled tick, indexed by tick. An
+// entry is nil if its tick is not sampled or not restorable.
 func (w *world) restores(m *memory) []map[string]string {
 	w.t.Helper()
 	out := make([]map[string]string, w.now+1)
@@ -500,7 +504,7 @@ func (w *world) restores(m *memory) []map[string]string {
 	return out
 }
 
-// TestModelMatchesRestore holds restores against what was written.
+// TestModelMatchesRestore compares restores with the recorded writes.
 func TestModelMatchesRestore(t *testing.T) {
 	for seed := range uint64(long.Rounds(40)) {
 		w := newWorld(t, seed, 60)

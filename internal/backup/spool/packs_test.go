@@ -7,13 +7,13 @@ import (
 	"github.com/starling-db/starling/internal/backup/archive"
 )
 
-// TestPacks brings half an hour to an archive, an object every two seconds.
+// TestPacks archives half an hour of log, with one object every two seconds.
 func TestPacks(t *testing.T) {
 	var p Packs
 	var got []*Pack
 	for n := 1; n <= 901; n++ {
 		var files []File
-		if n%3 > 0 { // in some of that time nobody writes
+		if n%3 > 0 { // every third object has no writes
 			files = []File{{Bytes: 10, number: uint64(2 * n)}, {Bytes: 10, number: uint64(2*n + 1)}}
 		}
 		name := archive.Name{Kind: archive.KindLog, Process: 5, Number: uint64(n), From: boundary(2 * (n - 1)), End: boundary(2 * n)}
@@ -31,7 +31,7 @@ func TestPacks(t *testing.T) {
 		return out
 	}
 	for i, pack := range got {
-		// The boundary before a time is from the ten minutes before.
+		// A boundary lies just before its second, so it belongs to the preceding ten-minute period.
 		last := 300 * (i + 1)
 		want := archive.Name{Kind: archive.KindLog, Process: 5, Number: uint64(last), From: boundary(600 * i),
 			End: boundary(600 * (i + 1)), NumEarlierMerged: 299}
@@ -48,7 +48,7 @@ func TestPacksAreBounded(t *testing.T) {
 		name := archive.Name{Kind: archive.KindLog, Number: uint64(n + 1), End: boundary(n + 1)}
 		size := int64(maxPackBytes / 2)
 		if n == 2 {
-			size = maxPackBytes // alone it is no pack
+			size = maxPackBytes // a single object does not form a pack
 		}
 		got := 0
 		if pack := p.Add(name, archive.LogHeader{}, []File{{Bytes: size}}); pack != nil {
@@ -60,7 +60,8 @@ func TestPacksAreBounded(t *testing.T) {
 	}
 }
 
-// TestPackHasNoGaps: an object that was not added, as something failed, ends a pack.
+// TestPackHasNoGaps checks that a pack ends at a gap in the object numbers, which occurs if a
+// failure kept an object from being added.
 func TestPackHasNoGaps(t *testing.T) {
 	var p Packs
 	for _, number := range []uint64{1, 2, 4, 5} {
@@ -75,7 +76,8 @@ func TestPackHasNoGaps(t *testing.T) {
 	}
 }
 
-// A pack has only the header of its last object, which must keep the highest claim about each peer.
+// A pack keeps only the header of its last object, so that header must have the highest progress
+// reported for each peer.
 func TestPackEndsBeforeAClaimIsRetracted(t *testing.T) {
 	var p Packs
 	for i, claim := range []int{1, 2, 0, 0, 5, 6, 3} { // 0: the peer is down

@@ -26,7 +26,8 @@ func wantFiles(t *testing.T, what string, files []File, whole bool, first, last 
 	}
 }
 
-// TestReadersDetectRemovedFiles: who reads file after file is told if one was removed before he came to it.
+// TestReadersDetectRemovedFiles checks that a sequential reader detects a file that was removed
+// before the reader reached it.
 func TestReadersDetectRemovedFiles(t *testing.T) {
 	s := open(t, vfs.NewMem())
 	for n := range 5 {
@@ -94,7 +95,8 @@ func TestSingleBlocks(t *testing.T) {
 	}
 }
 
-// TestReadAfterRestart: the oldest slice that is left shows what may have been removed before.
+// TestReadAfterRestart checks that after a restart, the oldest remaining segment bounds the time
+// range that may have been removed.
 func TestReadAfterRestart(t *testing.T) {
 	fs := vfs.NewMem()
 	s := open(t, fs)

@@ -55,7 +55,8 @@ func items(n int) []archive.Item {
 	return []archive.Item{{Bucket: 1, Key: []byte("\x10a"), State: state}, {Bucket: 1, Key: []byte("\x20b"), State: state}}
 }
 
-// check reads the waiting files by way of an object, as the archive gets them, and returns their seconds.
+// check seals the pending files into a log object, as an upload does, and verifies its contents. It
+// returns the end second of each file.
 func (s *Spool) check(t testing.TB) (seconds []int) {
 	t.Helper()
 	files := s.Pending()
@@ -113,7 +114,7 @@ func TestPendingAndRetainedFiles(t *testing.T) {
 	}
 	all := s.Pending()
 	must(t, s.MarkArchived(all[:2], boundary(2).Time()))
-	for range 2 { // the second time in another process
+	for range 2 { // the second iteration uses a reopened spool
 		if got := s.check(t); !slices.Equal(got, []int{3, 4, 5}) {
 			t.Errorf("%v wait", got)
 		}
@@ -170,7 +171,8 @@ func TestWriteAbortsOnFillError(t *testing.T) {
 	}
 }
 
-// TestRetentionIsBounded: files that the archive has make room, the oldest first.
+// TestRetentionIsBounded checks that archived files are deleted, oldest first, to stay within
+// MaxRetainedBytes.
 func TestRetentionIsBounded(t *testing.T) {
 	s := open(t, vfs.NewMem())
 	for n := range 5 {
@@ -184,7 +186,8 @@ func TestRetentionIsBounded(t *testing.T) {
 	}
 }
 
-// TestCrashes breaks each of the operations on the disk in turn, and then the power.
+// TestCrashes injects an error at each file system operation, one per run, and then simulates a
+// power loss.
 func TestCrashes(t *testing.T) {
 	t.Run("a file each", func(t *testing.T) { testCrashes(t, 0) })
 	t.Run("two files each", func(t *testing.T) { testCrashes(t, 1) })
@@ -217,7 +220,7 @@ func testCrashes(t *testing.T, maxFile int64) {
 				t.Errorf("operation %d: second %d is there twice", at, n)
 			}
 		}
-		for n, count := range parts { // of the first one a part may be archived
+		for n, count := range parts { // second 1 may be partly archived
 			if maxFile > 0 && n > 1 && count != 2 {
 				t.Errorf("operation %d: there are %d files of second %d", at, count, n)
 			}

@@ -140,7 +140,7 @@ func TestObjects(t *testing.T) {
 		if _, err := s.Read(t.Context(), "digits", 0, 1); !errors.Is(err, ErrNotFound) || strings.Contains(err.Error(), "\n") {
 			t.Errorf("an object that was deleted: %v", err)
 		}
-		large := bytes.Repeat([]byte("0123456789abcdef"), 20<<16) // in parts
+		large := bytes.Repeat([]byte("0123456789abcdef"), 20<<16) // 20 MiB
 		if err := s.Create(t.Context(), "large", bytes.NewReader(large), int64(len(large))); err != nil {
 			t.Fatal(err)
 		}
@@ -240,7 +240,7 @@ func TestS3Errors(t *testing.T) {
 		}
 	}
 	status = 0
-	create(t, s, "a", "a") // it works again
+	create(t, s, "a", "a") // the store has recovered
 	if err := os.Remove(o.CredentialsFile); err != nil {
 		t.Fatal(err)
 	}
