@@ -89,7 +89,8 @@ func TestParseDistribution(t *testing.T) {
 	}
 }
 
-// TestInsertsInAnyOrder: an item counts as stored once all before it do.
+// TestInsertsInAnyOrder checks that an item counts as stored only once all earlier inserts are
+// acknowledged.
 func TestInsertsInAnyOrder(t *testing.T) {
 	items := newItems(t, 10, false)
 	a, b, c := items.allocateInsert(), items.allocateInsert(), items.allocateInsert()

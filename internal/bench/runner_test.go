@@ -78,7 +78,8 @@ func TestStallDelaysScheduledOperations(t *testing.T) {
 		if r.All.Done != 99 || r.NotStarted != 0 {
 			t.Fatalf("%d done, %d not started", r.All.Done, r.NotStarted)
 		}
-		// Due at 500, 510, ... 800 ms, and all of them over at 800 ms: 300, 290, ... 10 ms.
+		// Operations due at 500, 510, ... 790 ms all finish at 800 ms, so their latencies are 300,
+		// 290, ... 10 ms.
 		if waited := longerThan(r, 5); waited != 30 {
 			t.Errorf("%d operations took longer than 5 ms, want 30: %+v", waited, r.All.Histogram)
 		}
@@ -102,7 +103,8 @@ func TestStallDelaysScheduledOperations(t *testing.T) {
 	})
 }
 
-// longerThan counts operations in bars above an edge, in milliseconds.
+// longerThan counts the operations in the histogram buckets that start at or above edge
+// milliseconds.
 func longerThan(r *Result, edge float64) (n uint64) {
 	for _, bar := range r.All.Histogram {
 		if bar.From >= edge {
@@ -136,7 +138,8 @@ func TestFarTooHighARate(t *testing.T) {
 	for _, even := range []bool{true, false} {
 		synctest.Test(t, func(t *testing.T) {
 			r := timed(t, Options{Workers: 1, Rate: 1e8, EvenArrivals: even}, time.Minute, sleep(time.Second))
-			// Random pauses shorter than a nanosecond are cut off, so some more are due.
+			// Random intervals are truncated to whole nanoseconds, so slightly more operations are
+			// due.
 			if r.All.Done != 60 || r.NotStarted < 5_990_000_000 || r.NotStarted > 6_060_000_000 {
 				t.Errorf("%d done, %d not started", r.All.Done, r.NotStarted)
 			}
@@ -161,7 +164,7 @@ func TestPoisson(t *testing.T) {
 				short++
 			}
 		}
-		// Of exponential gaps 1-1/e are shorter than the mean.
+		// A fraction 1-1/e of exponentially distributed intervals is shorter than the mean.
 		if share := float64(short) / float64(len(starts)); share < 0.615 || share > 0.65 {
 			t.Errorf("%.3f of the gaps are shorter than the mean, want 0.632", share)
 		}

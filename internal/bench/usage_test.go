@@ -66,7 +66,8 @@ func newSample(node string, start, cpu, first, again float64) NodeSample {
 }
 
 func TestUsageOfProcesses(t *testing.T) {
-	// Two that were started within the same tick of the clock, as scripts do, and one later.
+	// Two processes start within the same clock tick, as happens with scripts. The third starts
+	// later.
 	u := NewUsage(
 		[]NodeSample{
 			newSample("n1", 100, 10, 500, 501), newSample("n2", 100, 11, 700, 701),
@@ -156,7 +157,7 @@ func TestCost(t *testing.T) {
 		return out
 	}
 	is := func(figure *float64, want float64) bool { return figure != nil && math.Abs(*figure-want) < 1e-9 }
-	// The second and the third node are of an earlier release.
+	// The second and third nodes run an older release.
 	u := NewUsage(
 		samples(Metrics{metricFsyncs: 5, metricFlushedBytes: 7, metricWALBytes: 0},
 			Metrics{metricFsyncs: 6, metricWALBytes: 0}, Metrics{metricFsyncs: 0, metricWALBytes: 0}),

@@ -35,7 +35,7 @@ func TestWorkloads(t *testing.T) {
 			checkOp(t, op, w)
 		}
 		for k, share := range w.Mix {
-			// Four standard deviations of a share of a half are 1.4 percent.
+			// For a 50% share, four standard deviations are 1.4 percentage points.
 			if got := 100 * float64(drawn[k]) / draws; got < float64(share)-1.4 || got > float64(share)+1.4 {
 				t.Errorf("workload %s: %.1f%% are of kind %s, want %d%%", w.Name, got, Kind(k), share)
 			}

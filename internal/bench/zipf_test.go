@@ -19,7 +19,7 @@ func TestZeta(t *testing.T) {
 	if got := zeta(n, 0.99); math.Abs(got-direct) > 1e-9 {
 		t.Errorf("zeta(%d) = %.12f, want %.12f", n, got, direct)
 	}
-	// The constant that YCSB has in its source, added up term by term.
+	// This constant is from YCSB's source, and was computed by direct summation.
 	if math.Abs(zipfRanksZeta()-26.46902820178302) > 1e-6 {
 		t.Errorf("zeta of YCSB's space = %.12f", zipfRanksZeta())
 	}
