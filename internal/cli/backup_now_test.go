@@ -137,8 +137,8 @@ func TestLostMetadataIsUploadedAgain(t *testing.T) {
 		time.Sleep(3 * time.Minute)
 		c.must(t, "restore", "default", "--at", "latest", "--to", "copy")
 
-		// A restore reads the last two copies, so it takes a new copy and a request to pass a
-		// corrupt one.
+		// A restore reads the last two metadata copies, so getting past a corrupt one takes both an
+		// automatic re-upload and a backup request.
 		c.each(t, "cluster/*", truncate)
 		time.Sleep(3 * time.Minute)
 		c.must(t, "backup", "now")

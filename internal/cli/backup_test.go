@@ -157,7 +157,7 @@ func TestCancelRestoreReportsSuccess(t *testing.T) {
 			if r := c.run(t, "task", "cancel", id); r.code != cmdenv.ExitOK || !strings.Contains(r.stderr, want) {
 				t.Errorf("exit %d: %s; want %q", r.code, r.stderr, want)
 			}
-			time.Sleep(5 * time.Second) // of fake time, until every node knows
+			time.Sleep(5 * time.Second) // fake time, for the change to reach every node
 		}
 	})
 }

@@ -49,7 +49,7 @@ func TestBench(t *testing.T) {
 	t.Run("stored before", func(t *testing.T) {
 		r := cli{}.runBench(t, "--addr", addr, "--workload", "c", "--bucket", "bench-a", "--items", "100",
 			"--skip-load", "--duration", "200ms", "--rate", "200", "--even", "--clients", "50")
-		// At 5, 10, ... 195 ms.
+		// Operations are due at 5, 10, ... 195 ms.
 		if due := r.Result.Attempts() + r.Result.NotStarted; r.Load != nil || r.Rate != 200 || due != 39 {
 			t.Errorf("%+v: %d due", r, due)
 		}
@@ -156,7 +156,7 @@ func TestBenchCountsErrors(t *testing.T) {
 		c := cli{cluster: memcluster.Start(t, 3)}
 		c.must(t, "bench", "--items", "20", "--load-only")
 		c.cluster.Intercept(func(_ context.Context, method string, _ any) error {
-			time.Sleep(time.Millisecond) // the clock of a bubble stands still while nodes work
+			time.Sleep(time.Millisecond) // the synctest clock does not advance while nodes work
 			if method != "Put" {
 				return nil
 			}
@@ -178,7 +178,7 @@ func TestBenchCountsErrors(t *testing.T) {
 		if r := c.run(t, append(args, "--max-errors", "1")...); r.code != cmdenv.ExitOK {
 			t.Errorf("exit %d: %s", r.code, r.stderr)
 		}
-		// An item that is not there is an error as well.
+		// A missing item also counts as an error.
 		if r := c.run(t, append(args, "--workload", "c", "--distribution", "uniform", "--items", "1000000")...); !strings.Contains(r.out, "failed: item not found") {
 			t.Errorf("%s%s", r.out, r.stderr)
 		}

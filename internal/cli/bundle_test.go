@@ -62,7 +62,7 @@ func TestBundle(t *testing.T) {
 	admin.must(t, "user", "password", "ann")
 	admin.must(t, "user", "grant", "ann", "view", "operate", "admin")
 	made := admin.run(t, "user", "token", "ann")
-	// The first keys take a moment.
+	// Retry until the node has created its first token signing keys.
 	for began := time.Now(); made.code != cmdenv.ExitOK && time.Since(began) < time.Minute; time.Sleep(20 * time.Millisecond) {
 		made = admin.run(t, "user", "token", "ann")
 	}
@@ -104,7 +104,7 @@ func TestBundle(t *testing.T) {
 		}
 	}
 	secrets := []string{strings.TrimSpace(secret), hex16("planted")}
-	for _, shift := range []string{"", "x", "xx"} { // base64 has three forms
+	for _, shift := range []string{"", "x", "xx"} { // all three base64 alignments
 		text := base64.StdEncoding.EncodeToString([]byte(shift + "planted"))
 		secrets = append(secrets, text[4:len(text)-4])
 	}

@@ -112,7 +112,7 @@ func TestCluster(t *testing.T) {
 		t.Errorf("%q", got)
 	}
 	c.must(t, "verify")
-	// Two of the three are gone for good.
+	// Two of the three members are permanently lost.
 	cluster.Crash(2)
 	cluster.Crash(3)
 	c.environ = []string{"STARLING_ADDR=" + cluster.ClientAddr(1)}

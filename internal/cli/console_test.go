@@ -41,7 +41,7 @@ func startTLSNode(t *testing.T) (node.Addrs, string) {
 	return n.Addrs(), certs
 }
 
-// browser keeps cookies, and trusts the cluster's CA.
+// browser returns an HTTP client that keeps cookies and trusts the cluster's CA.
 func browser(t *testing.T, certs string) *http.Client {
 	t.Helper()
 	ca, err := os.ReadFile(filepath.Join(certs, "ca.crt"))
@@ -59,7 +59,7 @@ func browser(t *testing.T, certs string) *http.Client {
 	return &http.Client{Transport: transport, Jar: jar}
 }
 
-// read returns the status, the path that a request ended at, and the page.
+// read returns a response's status code, its path after redirects, and its body.
 func read(t *testing.T, reply *http.Response, err error) (int, string, string) {
 	t.Helper()
 	if err != nil {

@@ -19,7 +19,7 @@ import (
 
 // devRun is a running starling dev.
 type devRun struct {
-	addr string // of the last node
+	addr string // client address of the last node
 	stop func() string
 }
 

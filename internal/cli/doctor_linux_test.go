@@ -329,7 +329,7 @@ func examineInSubprocess(t *testing.T, how *syscall.SysProcAttr, args ...string)
 	return string(out)
 }
 
-// noInterface runs the doctor where there is no network.
+// noInterface runs the doctor in an empty network namespace.
 func noInterface(t *testing.T) string {
 	return examineInSubprocess(t, &syscall.SysProcAttr{Cloneflags: syscall.CLONE_NEWNET}, "--dir",
 		t.TempDir(), "--client-addr", ":0", "--insecure", "on")
@@ -448,8 +448,8 @@ func expect(t *testing.T, addrs node.Addrs, says, helps string) {
 func TestDoctorFindsRuntimeProblems(t *testing.T) {
 	longParallel(t)
 	first := bootstrapConfig(t, 3)
-	var ahead atomic.Int64 // of the clock of c
-	var broken atomic.Bool // the disk of b
+	var ahead atomic.Int64 // clock offset of node c
+	var broken atomic.Bool // makes the disk of node b fail
 	disk := errorfs.Wrap(vfs.Default, errorfs.InjectorFunc(func(op errorfs.Op) error {
 		if broken.Load() &&
 			(op.Kind == errorfs.OpFileSync || op.Kind == errorfs.OpFileSyncData || op.Kind == errorfs.OpFileWrite) {
@@ -467,7 +467,7 @@ func TestDoctorFindsRuntimeProblems(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		t.Cleanup(func() { _ = servercmd.CloseNode(n, o.Config.DrainTimeout) }) // the disk of one has failed
+		t.Cleanup(func() { _ = servercmd.CloseNode(n, o.Config.DrainTimeout) }) // node b's disk has failed
 		nodes[i] = n
 	}
 	for _, n := range nodes {

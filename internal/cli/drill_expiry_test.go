@@ -16,7 +16,7 @@ import (
 	"github.com/starling-db/starling/test/memcluster"
 )
 
-// pauseDrill runs during once, before the drill receives the first reply that matches.
+// pauseDrill calls the callback once, before the drill receives the first matching reply.
 func pauseDrill(c cli, matches func(reply any) bool, during func()) {
 	var once sync.Once
 	c.cluster.InterceptReplies(func(_ context.Context, _ string, reply any) error {

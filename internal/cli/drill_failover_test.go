@@ -25,7 +25,7 @@ type failoverReport struct {
 	}
 }
 
-// TestDrillFailover injects both kinds of fault that end by themselves.
+// TestDrillFailover injects both kinds of fault from which a node recovers automatically.
 func TestDrillFailover(t *testing.T) {
 	long.Test(t)
 	for _, how := range []string{"pause", "isolate"} {

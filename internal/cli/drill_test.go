@@ -97,7 +97,7 @@ func TestDrillRestore(t *testing.T) {
 			r.LossMs+r.TookMs > took || r.ClusterTookMs != r.TookMs {
 			t.Errorf("it took %d ms: %+v", took, r)
 		}
-		// 9 items, and the marked one.
+		// The bucket has 9 items plus the drill's marker item.
 		if r.Compared != 10 || r.Changed != 0 || r.Different != 0 || r.Items != 10 || r.Bytes < 8000 ||
 			r.Bytes > 20_000 {
 			t.Errorf("wrong counts: %+v", r)
@@ -216,7 +216,7 @@ func TestRecoveryObjectives(t *testing.T) {
 			t.Errorf("after it:\n%s", status)
 		}
 		c.must(t, "bucket", "alter", "wanted", "--rpo", "none", "--rto", "1ms")
-		time.Sleep(10 * time.Second) // until all nodes know
+		time.Sleep(10 * time.Second) // for the change to reach all nodes
 		if r := c.run(t, "backup", "status"); r.code != cmdenv.ExitCheckFailed ||
 			!regexp.MustCompile(`wanted +none .* 1ms .* missed\n`).MatchString(r.out) {
 			t.Errorf("missed: exit %d:\n%s", r.code, r.out)

@@ -187,7 +187,7 @@ func isJSON(text string) bool {
 	}
 }
 
-// observed is what a command did. sent has its connections and requests.
+// observed is the result of a command. sent records its connections and requests.
 type observed struct {
 	runResult
 	sent string

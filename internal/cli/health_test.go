@@ -67,12 +67,13 @@ func TestHealth(t *testing.T) {
 	}
 }
 
-// checkHealthTargets checks which ports health asks, given those of a node that is ready.
+// checkHealthTargets checks which ports the health command probes, given the addresses of a ready
+// node.
 func checkHealthTargets(t *testing.T, client, web string) {
 	dead := unusedAddr(t)
 	for _, c := range []struct {
 		environ, args string
-		// want is the JSON on success, and empty if a dead port must be asked.
+		// want is the JSON on success, or empty if the command must probe a dead port.
 		want string
 	}{
 		{"STARLING_ADDR=" + client, "", `{"addr":"` + client + `","http_addr":"","ready":true}`},

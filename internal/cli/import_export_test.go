@@ -48,7 +48,7 @@ func TestImportAndExport(t *testing.T) {
 			!strings.Contains(r.stderr, "Imported 193 rows") || !strings.Contains(r.stderr, "0 failed") {
 			t.Fatalf("exit %d: %s", r.code, r.stderr)
 		}
-		// Byte for byte, in another order.
+		// The export matches the input byte for byte, except for the order of lines.
 		want := sampleLines(t)
 		got := strings.Split(strings.TrimSuffix(c.must(t, "export", "unicode"), "\n"), "\n")
 		slices.Sort(want)
@@ -56,7 +56,7 @@ func TestImportAndExport(t *testing.T) {
 		if !slices.Equal(got, want) {
 			t.Fatalf("%d lines come back, of %d", len(got), len(want))
 		}
-		// In order, within bounds.
+		// A range query returns the items within its bounds, in sort key order.
 		out := c.must(t, "query", "unicode", "Greek and Coptic", "--from", "U+0391", "--to", "U+03A9", "-o", "raw")
 		var letters []string
 		for line := range strings.Lines(out) {
@@ -72,7 +72,7 @@ func TestImportAndExport(t *testing.T) {
 	})
 }
 
-// versions counts the versions of all items of a bucket by their number.
+// versions returns the number of items in a bucket, keyed by their version count.
 func versions(t *testing.T, c cli, bucket string) map[int]int {
 	t.Helper()
 	counts := make(map[int]int)
@@ -201,7 +201,7 @@ func TestImportReportsLines(t *testing.T) {
 	})
 }
 
-// puts counts the items that the cluster was sent.
+// puts returns the number of Put calls that the cluster has received.
 func puts(c *memcluster.Cluster) int {
 	n := 0
 	for _, node := range c.Nodes {

@@ -44,7 +44,7 @@ func newShellSession(t *testing.T, cluster *clienttest.Cluster, script string) *
 		t.Fatal(err)
 	}
 	for _, sig := range []os.Signal{syscall.SIGINT, syscall.SIGHUP} {
-		if signal.Ignored(sig) { // the test runs in the background: don't pass that on
+		if signal.Ignored(sig) { // ignored in background jobs; the script must not inherit that
 			signal.Notify(make(chan os.Signal, 1), sig)
 		}
 	}
@@ -225,7 +225,7 @@ func TestLeaseRunSignals(t *testing.T) {
 			s.kill(wrapper, unix.SignalNum("SIG"+name))
 			s.expect(name)
 		}
-		// The wrapper is held back, so that a duplicate could not coalesce with the original.
+		// Stop the wrapper, so that a duplicate signal cannot coalesce with the original.
 		s.kill(wrapper, syscall.SIGSTOP)
 		s.kill(-wrapper, syscall.SIGINT)
 		s.expect("INT")
@@ -254,12 +254,12 @@ func TestLeaseRunSignals(t *testing.T) {
 func TestLeaseRunEndsAllDescendants(t *testing.T) {
 	cluster, c := leaseCluster(t)
 	// Both descendants ignore SIGTERM: one in another process group, and an orphan in another
-	// session. The command and they are the only writers of the FIFO, so it is at EOF when all are
-	// gone.
+	// session. Only they and the command write to the FIFO, so it reaches EOF once all three have
+	// exited.
 	const command = `sh -c 'exec >fifo; sleeper="trap \"\" TERM; echo =sleeping >&2; exec sleep 300"
 		timeout 300 sh -c "$sleeper" & (setsid sh -c "$sleeper" &); read go; echo "=guard $PPID" >&2; read end'`
 	for name, end := range map[string]func(s *shellSession, guard int){
-		// If it fails, so does Take.
+		// If this write fails, lease.Take below fails too.
 		"command exits":   func(s *shellSession, _ int) { _, _ = io.WriteString(s.input, "\n") },
 		"wrapper killed":  func(s *shellSession, _ int) { s.kill(s.Process.Pid, syscall.SIGKILL) },
 		"group killed":    func(s *shellSession, _ int) { s.kill(-s.Process.Pid, syscall.SIGKILL) },
@@ -296,7 +296,8 @@ func TestLeaseRunEndsAllDescendants(t *testing.T) {
 	}
 }
 
-// A child that the wrapper inherited from the shell it replaced is not the command's.
+// A child that the wrapper inherited through the shell's exec does not belong to the command, and
+// must survive.
 func TestLeaseRunSparesOtherChildren(t *testing.T) {
 	cluster, _ := leaseCluster(t)
 	s := newShellSession(t, cluster,

@@ -27,7 +27,7 @@ import (
 // leaseProcess is a running starling lease run.
 type leaseProcess struct {
 	*exec.Cmd
-	path string // of a pipe that only the command and its children write to
+	path string // a FIFO that only the command and its children write to
 	out  *os.File
 	said strings.Builder
 }
@@ -75,14 +75,14 @@ func runLeased(t *testing.T, cluster *clienttest.Cluster, script string, flags .
 	return l
 }
 
-// first returns the first line, which is all that the command writes there.
+// first returns the first and only line that the command writes to the FIFO.
 func (l *leaseProcess) first(t *testing.T) string {
 	t.Helper()
 	var err error
-	if l.out, err = os.Open(l.path); err != nil { // it waits until the command has opened it, too
+	if l.out, err = os.Open(l.path); err != nil { // blocks until the command opens the FIFO
 		t.Fatal(err)
 	}
-	t.Cleanup(func() { _ = l.out.Close() }) // only read
+	t.Cleanup(func() { _ = l.out.Close() }) // opened read-only
 	line, err := bufio.NewReader(l.out).ReadString('\n')
 	if err != nil {
 		t.Fatalf("the command has not begun: %v, %v", err, l.Wait())
@@ -103,7 +103,7 @@ func leaseCluster(t *testing.T) (*clienttest.Cluster, *client.Client) {
 
 func TestLeaseRun(t *testing.T) {
 	cluster, c := leaseCluster(t)
-	// The command ends by itself, and leaves a child.
+	// The command exits on its own and leaves a child running.
 	l := runLeased(t, cluster, `echo $STARLING_LEASE_TOKEN; sleep 1000 & read line; exit 3`, "job")
 	token := l.first(t)
 	if err := l.Wait(); l.ProcessState.ExitCode() != 3 {
@@ -113,7 +113,7 @@ func TestLeaseRun(t *testing.T) {
 	if i, err := lease.Get(t.Context(), c, "job"); err != nil || i != nil {
 		t.Errorf("after the command the lease is held by %+v, %v", i, err)
 	}
-	// Signals are passed on.
+	// Signals are forwarded to the command.
 	l = runLeased(t, cluster, `trap "exit 4" USR1; echo $STARLING_LEASE_TOKEN; while :; do sleep 0.1; done`, "job")
 	if next := l.first(t); len(next) != 16 || next <= token {
 		t.Errorf("token %q came after %q", next, token)
@@ -138,7 +138,7 @@ func TestLeaseRunEndsItsCommand(t *testing.T) {
 	for _, trouble := range []struct {
 		name  string
 		cause func(l *leaseProcess, guard int) error
-		code  int // -1: it is killed itself
+		code  int // the wrapper's exit code, or -1 if it is killed
 	}{
 		{
 			"stopped", func(l *leaseProcess, _ int) error { return l.Process.Signal(syscall.SIGSTOP) },
@@ -168,7 +168,7 @@ func TestLeaseRunEndsItsCommand(t *testing.T) {
 			}
 			ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
 			defer cancel()
-			if trouble.name != "lease released by others" { // who does that gets two holders
+			if trouble.name != "lease released by others" { // such a release allows two holders
 				held, err := lease.Acquire(ctx, c, "job")
 				if err != nil {
 					t.Fatal(err)
@@ -181,7 +181,7 @@ func TestLeaseRunEndsItsCommand(t *testing.T) {
 				}
 			}
 			l.end(t)
-			_ = l.Process.Signal(syscall.SIGCONT) // to those that were stopped
+			_ = l.Process.Signal(syscall.SIGCONT) // resume the wrapper if it was stopped
 			if err := l.Wait(); l.ProcessState.ExitCode() != trouble.code {
 				t.Errorf("exit code %d, %v: %s", l.ProcessState.ExitCode(), err, &l.said)
 			}

@@ -50,7 +50,7 @@ func TestLeaseCommands(t *testing.T) {
 		expect(cmdenv.ExitPrecondition, "is held by ann", "lease", "run", "job", "--", "true")
 		time.Sleep(5 * time.Second)
 		c.must(t, "lease", "renew", "job", "--token", token)
-		time.Sleep(8 * time.Second) // the first time to live is over
+		time.Sleep(8 * time.Second) // the original TTL has elapsed
 
 		var shown, one struct {
 			Name, Token, Holder, Label, Since, Expires string

@@ -88,8 +88,8 @@ func (c cli) must(t testing.TB, args ...string) string {
 	return r.out
 }
 
-// longParallel marks a test that starts a cluster and mostly waits as long, and runs it in parallel
-// with others.
+// longParallel marks a test as long and runs it in parallel. It is for tests that start a cluster
+// and mostly wait.
 func longParallel(t *testing.T) {
 	t.Helper()
 	long.Test(t)
@@ -103,7 +103,7 @@ func unusedAddr(t *testing.T) string {
 	if err != nil {
 		t.Fatal(err)
 	}
-	t.Cleanup(func() { _ = l.Close() }) // the test is over, here and below
+	t.Cleanup(func() { _ = l.Close() }) // close errors do not matter during cleanup
 	conn, err := net.Dial("tcp", l.Addr().String())
 	if err != nil {
 		t.Fatal(err)

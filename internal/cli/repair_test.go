@@ -73,7 +73,7 @@ func TestRepair(t *testing.T) {
 			}
 		}
 	}
-	if unlike != 4 { // with each of the two others
+	if unlike != 4 { // two items differ from each of the two other nodes
 		t.Errorf("%d items differ in all pairs: %+v", unlike, found)
 	}
 	out := c.must(t, "repair", "-o", "json")

@@ -25,14 +25,16 @@ import (
 // CONTEXT-1 stands for the first context that was printed. Commands:
 //
 //	starling [stdin=TEXT] [terminal]   runs the command line below it
-//	say NODE LIVENESS                  makes all nodes say this of one
+//	say NODE LIVENESS                  all nodes report this liveness for NODE
 //	lag NODE SEVERITY AGE [rebuilding=N]
-//	                                   makes all nodes say this of one, for the reason below it
-//	loss TIME                          makes all nodes say that so much is not in the archive, for the reason below it
-//	vague TIME                         makes all nodes say that the next exact second of the archive is so much later
-//	advance TIME                       lets time pass
-//	fail METHOD REASON CODE            makes all nodes refuse a method
-//	mend                               ends that
+//	                                   all nodes report this lag for NODE, with the reason below it
+//	loss TIME                          all nodes report TIME of writes as unarchived, with the
+//	                                   reason below it
+//	vague TIME                         all nodes report that the next exactly restorable second is
+//	                                   TIME after the requested one
+//	advance TIME                       advances the fake clock
+//	fail METHOD REASON CODE            all nodes reject calls to METHOD
+//	mend                               undoes fail
 func TestScenarios(t *testing.T) {
 	datadriven.Walk(t, "testdata/scenarios", func(t *testing.T, path string) {
 		synctest.Test(t, func(t *testing.T) {
@@ -57,10 +59,10 @@ func TestScenarios(t *testing.T) {
 type scenario struct {
 	cluster  *memcluster.Cluster
 	lags     map[string]*pb.NodeLag
-	contexts []string // that were printed
-	dir      string   // has the archive and its key
+	contexts []string // causal contexts printed so far
+	dir      string   // contains the archive and its key
 	loss     time.Duration
-	problem  string // because of which there is a loss
+	problem  string // the reported reason for loss
 	vague    time.Duration
 }
 

@@ -29,7 +29,7 @@ func TestSameVersions(t *testing.T) {
 		{v("a"), nil, false},
 		{v("a", "a"), v("a"), false},
 		{v("a"), v("a", "b"), false},
-		{v("a"), v("expires", "a"), true}, // it has expired since in the original
+		{v("a"), v("expires", "a"), true}, // the value has since expired in the original
 		{v("a"), []client.Version{{Value: []byte("a"), Tombstone: true}}, false},
 	} {
 		if got := sameVersions(c.original, c.restored); got != c.same {

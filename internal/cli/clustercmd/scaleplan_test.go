@@ -168,7 +168,7 @@ func TestScalingSteps(t *testing.T) {
 			t.Errorf("%s: %s, want %s", what, got, test.step)
 		}
 	}
-	// Before an upgrade that makes one set larger and the other smaller.
+	// This step precedes an upgrade that grows one set and shrinks the other.
 	next, err := scaleTarget{[]nodeSet{{"s", 5}, {"a", 1}}, true}.nextStep(
 		scaleFixture{members: three + " a-0 a-1"}.view())
 	if got := stepText(next, err); got != "-a-1" {

@@ -35,7 +35,7 @@ func TestParseMoment(t *testing.T) {
 		"12:03:06":                   "",
 		"2026-05-04":                 "",
 		"2026-02-30 12:03:06":        "",
-		"2026-05-04 12:03:06 CEST":   "", // Go would take it for UTC
+		"2026-05-04 12:03:06 CEST":   "", // Go would parse this as UTC
 		"2026-05-04T12:03:06Z later": "",
 	} {
 		got, err := ParseTime(text, now)

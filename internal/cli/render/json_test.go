@@ -7,8 +7,8 @@ import (
 	"testing"
 )
 
-// Each word of a form names a field, and each exported field is in its form, except for those that
-// were never part of the JSON output.
+// Each word in a type's JSON field list names a struct field, and each exported field is listed,
+// except for those that were never part of the JSON output.
 func TestForms(t *testing.T) {
 	without := []string{
 		"client.RingDescription.History", "client.RingChange.Gone", "render.KeyLocation.Location",
