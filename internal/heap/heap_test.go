@@ -36,7 +36,8 @@ func TestPercent(t *testing.T) {
 
 var kept [][]byte
 
-// A heap whose live part comes near the target grows little beyond it; what was set before is put back.
+// When the live heap approaches the target, Tune keeps the heap goal near the target. It restores
+// the previous GC percent when it returns.
 func TestKeep(t *testing.T) {
 	before := debug.SetGCPercent(100)
 	defer debug.SetGCPercent(before)
