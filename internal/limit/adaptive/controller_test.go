@@ -6,8 +6,8 @@ import (
 	"time"
 )
 
-// server is a machine of which each request takes its share: no request is done in less than alone, and so many a
-// second are the most that it does.
+// server models a server whose capacity is shared by all requests in flight. It has a minimum
+// latency and a maximum throughput.
 type server struct {
 	alone     time.Duration
 	perSecond float64
@@ -17,8 +17,8 @@ func (s server) takes(inFlight int) time.Duration {
 	return max(s.alone, time.Duration(float64(inFlight)/s.perSecond*float64(time.Second)))
 }
 
-// run offers so many requests a second for a time, in steps of a millisecond, and returns how many a second were done
-// in the last half, and the longest that one of them took.
+// run offers perSecond requests per second for duration d, in steps of one millisecond. It returns
+// the throughput and the maximum latency during the second half.
 func run(c *Controller, now *time.Time, s server, perSecond float64, d time.Duration) (done float64, longest time.Duration) {
 	type request struct {
 		begun, ends time.Time
@@ -71,9 +71,10 @@ func TestLimitKeepsThroughputAndTimes(t *testing.T) {
 		{"far apart", server{200 * time.Millisecond, 2000}},
 	} {
 		c, now := newTestControl()
-		run(c, now, test.s, 20, 20*time.Second) // so that it knows calm times
+		run(c, now, test.s, 20, 20*time.Second) // establish the baseline latency
 		done, longest := run(c, now, test.s, 4*test.s.perSecond, 10*time.Second)
-		// As the share of a request is known when it begins, more may be done than the machine would.
+		// The model fixes a request's latency when it starts, so throughput can exceed the server's
+		// capacity.
 		if done < 0.8*test.s.perSecond {
 			t.Errorf("%s: %.0f a second, want 80 %% of %.0f", test.name, done, test.s.perSecond)
 		}
@@ -132,7 +133,8 @@ func TestShedWorkCountsAsSlow(t *testing.T) {
 	}
 }
 
-// Work that hangs holds its places, and that is bad enough: what is quick beside it must not be held back the more.
+// Hung requests already occupy permits. They must not also lower the limit for concurrent fast
+// requests.
 func TestExpiredWorkBesideQuickWork(t *testing.T) {
 	now := new(time.Unix(1000, 0))
 	c := NewController(Options{Min: 2, Initial: start, Max: 2048}, *now)
@@ -147,7 +149,7 @@ func TestExpiredWorkBesideQuickWork(t *testing.T) {
 	}
 }
 
-// Where nothing at all ends in time, and the limit is in the way, it falls.
+// The limit decreases if it is saturated and every request expires.
 func TestNothingButExpiredWork(t *testing.T) {
 	c, now := newTestControl()
 	for range 30 {
@@ -169,7 +171,7 @@ func TestNothingButExpiredWork(t *testing.T) {
 	}
 }
 
-// A few slow pieces with nothing else to do are no reason to refuse the next burst.
+// A few slow requests on an otherwise idle server must not lower the limit for the next burst.
 func TestLoneSlowWork(t *testing.T) {
 	c, now := newTestControl()
 	for range 20 {
@@ -182,7 +184,7 @@ func TestLoneSlowWork(t *testing.T) {
 	}
 }
 
-// A machine that was slow for a while, and is then asked for more than it can do, has not made slowness the measure.
+// The latency of a temporary slowdown must not serve as the baseline during a later overload.
 func TestBaselineRecoversFromSlowStart(t *testing.T) {
 	c, now := newTestControl()
 	run(c, now, server{5 * time.Millisecond, 1000}, 100, 5*time.Second)
@@ -193,10 +195,11 @@ func TestBaselineRecoversFromSlowStart(t *testing.T) {
 	}
 }
 
-// Work that is short by nature says that all is well, and does not make other work seem slow.
+// Fast-path requests count as healthy, but must not lower the baseline, which would make other
+// requests look slow.
 func TestBriefWorkDoesNotSetBaseline(t *testing.T) {
 	c, now := newTestControl()
-	const far = 250 * time.Millisecond // what other work takes where nothing waits
+	const far = 250 * time.Millisecond // latency of other requests without queueing
 	for range 100 {
 		for range 20 {
 			place := c.TryAcquire(*now)

@@ -9,7 +9,7 @@ import (
 	"time"
 )
 
-// fullGate is a gate of two places, both taken.
+// fullGate returns a Limiter with a limit of two, and both of its permits.
 func fullGate(t *testing.T) (g *Limiter, first, second *Permit) {
 	t.Helper()
 	g = NewLimiter(Options{Max: 2, Initial: 2, Min: 2}, time.Now)
@@ -41,7 +41,7 @@ func TestGateRefuses(t *testing.T) {
 	}
 }
 
-// TestWaitedCounts has work that is quick, and had waited for long.
+// TestWaitedCounts checks that queue time counts as latency, even if the request itself is fast.
 func TestWaitedCounts(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		g := NewLimiter(Options{Min: 1, Initial: 2, Max: 2}, time.Now)
@@ -72,7 +72,7 @@ func TestWaiterOrder(t *testing.T) {
 		var running sync.WaitGroup
 		for i := range 8 {
 			if i == 3 {
-				time.Sleep(waiterStaleAfter + 1) // the first three have waited for long then
+				time.Sleep(waiterStaleAfter + 1) // makes the first three waiters stale
 			}
 			running.Go(func() {
 				p, err := g.Acquire(t.Context())

@@ -8,7 +8,7 @@ import (
 	"time"
 )
 
-// A latency is counted where it is not underestimated, nor overestimated by more than a quarter.
+// The upper bound of a latency's bucket exceeds that latency, but by no more than 25%.
 func TestLatencyBuckets(t *testing.T) {
 	last := 0
 	for us := int64(0); us < 3600*1_000_000; us += 1 + us/7 {
@@ -32,7 +32,8 @@ func TestLatencyBuckets(t *testing.T) {
 func TestForeground(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		b := New(Settings{RepairRate: 16 << 20, MaxSlowdown: 2, Now: time.Now})
-		// second is one in which so many of requests took so long, and few took much longer.
+		// second simulates one second of requests. The first slow requests take a second each, and
+		// the rest have latency took.
 		second := func(requests int, took time.Duration, slow int, worked bool) {
 			for i := range requests {
 				if i < slow {
@@ -52,7 +53,7 @@ func TestForeground(t *testing.T) {
 			if err := b.WaitForThrottle(t.Context(), cost); err != nil {
 				t.Error(err)
 			}
-			if !b.repairRan.Swap(false) { // or else the next second were not quiet
+			if !b.repairRan.Swap(false) { // reset, so that the next second counts as idle
 				t.Error("nothing shows that something is repaired")
 			}
 			return time.Since(began)
@@ -70,7 +71,7 @@ func TestForeground(t *testing.T) {
 		}
 		about("a 16th", waited(4<<20), 4*time.Second)
 		usual := b.throttle.baseline
-		second(200, usually, 5, true) // now more than 1 of 100 is slow
+		second(200, usually, 5, true) // more than 1% are slow, which raises p99
 		about("slow", waited(4<<20), 8*time.Second)
 		if !b.clientsSlow.Load() || b.RepairRate() != 1<<19 {
 			t.Errorf("%v, %v", b.clientsSlow.Load(), b.RepairRate())

@@ -37,7 +37,8 @@ func TestRamp(t *testing.T) {
 	}
 }
 
-// What a source says of its clients counts for a while. Before one has answered there may be some.
+// A source's report of client load expires after sourceLoadReportTTL. Until a source has replied,
+// it is assumed to have clients.
 func TestClientsOfSources(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		const most = 50 << 20
@@ -72,7 +73,8 @@ func TestClientsOfSources(t *testing.T) {
 	})
 }
 
-// A pull that takes up where another has just ended is as fast as that was. One that comes later begins slowly.
+// A stream that starts right after another one inherits its rate. A later stream begins with slow
+// start.
 func TestResumedPace(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		p := New(Settings{StreamRate: 50 << 20, Now: time.Now}).Stream

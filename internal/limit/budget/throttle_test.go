@@ -5,7 +5,7 @@ import (
 	"time"
 )
 
-// observed is a second of requests.
+// observed summarizes one second of client requests.
 type observed struct {
 	ms       float64
 	requests int
@@ -19,7 +19,7 @@ func repeat(times int, o observed) (all []observed) {
 	return all
 }
 
-// Rates are out of 256: a start is 16, the least is 1.
+// The maximum rate is 256, the initial rate is 16, and the minimum rate is 1.
 func TestThrottle(t *testing.T) {
 	usual := observed{10, 100, true}
 	after := func(parts ...[]observed) (all []observed) {
@@ -64,7 +64,7 @@ func TestThrottle(t *testing.T) {
 		"quiet at last":                       {seen: one(observed{90, 100, false}, observed{90, 100, false}, usual, observed{21, 100, false}), want: 8},
 		"a time without requests is no usual": {seen: after(repeat(3, usual), repeat(50, observed{0, 0, true}), one(usual, observed{21, 100, false})), want: 8},
 	} {
-		slowdown := 2.0 // as is usual
+		slowdown := 2.0 // the default
 		if test.slowdown != 0 {
 			slowdown = max(test.slowdown, 0)
 		}
@@ -78,7 +78,8 @@ func TestThrottle(t *testing.T) {
 	}
 }
 
-// What another node's clients wait for counts as what its own do, whether it has any or not.
+// High client latency on a peer throttles repair just as local latency does, whether or not this
+// node has clients.
 func TestThrottleForOthers(t *testing.T) {
 	th := throttle{maxRate: 256, rate: 256, maxSlowdown: 2}
 	for _, want := range []float64{128, 64} {

@@ -11,7 +11,7 @@ import (
 	"time"
 )
 
-// freeBytes is what a room has left.
+// freeBytes returns the number of unreserved bytes in the pool.
 func freeBytes(r *MemoryPool) (left int64) {
 	for left < r.capacity && r.sem.TryAcquire(1) {
 		left++
@@ -51,7 +51,7 @@ func TestQuotaWaitsInOrder(t *testing.T) {
 		if left := freeBytes(r); left != 90 {
 			t.Errorf("%d bytes are left, want 90", left)
 		}
-		mustGrow(t, &c, r, 5) // it has that
+		mustGrow(t, &c, r, 5) // a no-op: c already holds more
 		c.Release()
 		if left := freeBytes(r); left != 100 {
 			t.Errorf("%d bytes are left at the end", left)
@@ -59,7 +59,7 @@ func TestQuotaWaitsInOrder(t *testing.T) {
 	})
 }
 
-// A request that can't be served in time is told what it asked for, and takes nothing.
+// A request that times out reserves nothing, and its error reports the requested size.
 func TestQuotaWaitTimesOut(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r := NewMemoryPool(100)
@@ -78,7 +78,7 @@ func TestQuotaWaitTimesOut(t *testing.T) {
 	})
 }
 
-// Two requests that both need more than they have don't wait for each other.
+// Two requests that grow their reservations concurrently do not deadlock.
 func TestQuotaGrows(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r := NewMemoryPool(100)
@@ -97,7 +97,7 @@ func TestQuotaGrows(t *testing.T) {
 	})
 }
 
-// A request that ended while one of its messages waited leaves nothing behind.
+// Releasing a reservation while a Grow call is waiting leaks no bytes.
 func TestQuotaEndsWhileGrowing(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r := NewMemoryPool(100)
@@ -121,7 +121,7 @@ func TestQuotaEndsWhileGrowing(t *testing.T) {
 	})
 }
 
-// Whatever requests do, together they have no more than there is, and all of them get on.
+// Concurrent reservations never exceed the pool's capacity, and every request makes progress.
 func TestQuotasStayWithinPool(t *testing.T) {
 	const limit = 1000
 	r := NewMemoryPool(limit)

@@ -9,7 +9,8 @@ import (
 
 func limitTen() int { return 10 }
 
-// A user has all requests while nobody else wants any, and half of them for a while after another was refused.
+// Without contention, one user can use the whole concurrency limit. After another user's request is
+// rejected, that user is temporarily limited to half.
 func TestUserLimiter(t *testing.T) {
 	s, now := NewUserLimiter(), time.Unix(1000, 0)
 	take := func(user string, kind Kind) (UserSlot, bool) {
@@ -32,10 +33,10 @@ func TestUserLimiter(t *testing.T) {
 		return all
 	}
 	greedy := fill("greedy", Short)
-	if len(greedy) != 12 { // how many there are in all is the gate's business
+	if len(greedy) != 12 { // the Gate enforces the total limit
 		t.Fatalf("alone he has %d requests", len(greedy))
 	}
-	greedy[0].ReleaseRejected(limitTen, now) // he has more than half himself
+	greedy[0].ReleaseRejected(limitTen, now) // no contention: this user holds more than half
 	if again, ok := take("greedy", Short); !ok {
 		t.Error("he was kept from requests that nobody else wants")
 	} else {
