@@ -8,7 +8,7 @@ import (
 	"github.com/starling-db/starling/internal/testcluster/memnet"
 )
 
-// move restarts nodes elsewhere: node i+1 is at host at[i] then.
+// move restarts nodes at new addresses: peers[nodes[n]] moves to host at[n].
 func move(t *testing.T, net *memnet.Network, peers []*peer, nodes, at []int, join ...string) {
 	t.Helper()
 	for _, i := range nodes {
@@ -20,7 +20,7 @@ func move(t *testing.T, net *memnet.Network, peers []*peer, nodes, at []int, joi
 	}
 }
 
-// foundAt says whether all see all others alive, each where it is now.
+// foundAt reports whether every peer sees all others as alive at their current addresses.
 func foundAt(peers []*peer) bool {
 	for _, p := range peers {
 		for _, o := range peers {
@@ -32,7 +32,8 @@ func foundAt(peers []*peer) bool {
 	return allSee(peers, peers, Alive)
 }
 
-// Two pods get each other's address. Each is found at its new one: a node is its id, and an address says nothing.
+// Two pods swap addresses. Each must be found at its new address, because a node is identified by
+// its ID.
 func TestTwoNodesSwapAddresses(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		net := lan()
@@ -45,8 +46,8 @@ func TestTwoNodesSwapAddresses(t *testing.T) {
 	})
 }
 
-// All pods get new addresses at once. They meet again by the names that they were told to join by, of which one leads
-// somewhere; the addresses that they have stored lead nowhere.
+// All pods get new addresses at once, so all stored addresses are stale. The nodes rediscover each
+// other through a join address that is reachable.
 func TestAllNodesChangeAddress(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		net := lan()

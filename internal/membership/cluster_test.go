@@ -16,7 +16,7 @@ import (
 	"github.com/starling-db/starling/ring"
 )
 
-// peer is one node of a test cluster on a network in memory.
+// peer is one node of a test cluster on an in-memory network.
 type peer struct {
 	*Membership
 	id        ring.NodeID
@@ -27,13 +27,13 @@ type peer struct {
 	stop      context.CancelFunc
 }
 
-// peerOptions are what a test may want otherwise.
+// peerOptions overrides the defaults of startPeer.
 type peerOptions struct {
 	cluster   string
 	clusterID []byte
 	join      []string
 	stored    []string
-	at        int // the host's number, if not the node's
+	at        int // host number; defaults to the node number
 }
 
 var errForeign = errors.New("of another cluster")
@@ -124,7 +124,7 @@ func (p *peer) sees(o *peer) State {
 	return Dead
 }
 
-// startPeers starts nodes 1 to n, each told of the first alone.
+// startPeers starts nodes 1 to n, with node 1 as their only seed.
 func startPeers(t *testing.T, net *memnet.Network, n int, stored bool) []*peer {
 	t.Helper()
 	var all []string
@@ -149,10 +149,11 @@ func stopPeers(peers []*peer) {
 	settle()
 }
 
-// settle lets memberlist's last probes end: a bubble must not be left before its goroutines are.
+// settle waits for memberlist's last probes, because all goroutines must exit before a synctest
+// bubble ends.
 func settle() { time.Sleep(10 * time.Second) }
 
-// eventually waits in fake time until holds does, and returns how long that took.
+// eventually waits in fake time until holds returns true, and returns the elapsed time.
 func eventually(t *testing.T, within time.Duration, what string, holds func() bool) time.Duration {
 	t.Helper()
 	start := time.Now()
@@ -166,7 +167,7 @@ func eventually(t *testing.T, within time.Duration, what string, holds func() bo
 	return time.Since(start)
 }
 
-// allSee says that every peer sees every other in a state.
+// allSee reports whether each of peers sees each of others in state want.
 func allSee(peers []*peer, others []*peer, want State) bool {
 	for _, p := range peers {
 		for _, o := range others {

@@ -13,13 +13,13 @@ import (
 	"github.com/starling-db/starling/ring"
 )
 
-// fakeClock is moved by hand.
+// fakeClock is a manually advanced clock.
 type fakeClock struct{ at atomic.Int64 }
 
 func (c *fakeClock) now() time.Time          { return time.Unix(0, c.at.Load()) }
 func (c *fakeClock) advance(d time.Duration) { c.at.Add(int64(d)) }
 
-// tick moves the clock in steps that are no stall.
+// tick advances the clock in steps small enough not to be detected as a stall.
 func (c *fakeClock) tick(d *Detector, by time.Duration) {
 	for by > 0 {
 		step := min(by, 100*time.Millisecond)
@@ -134,7 +134,7 @@ func TestLocalPauseSuspendsFailureDetection(t *testing.T) {
 	heard, silent := nodeID(1), nodeID(2)
 	d.OnGossipAlive(heard)
 	d.OnGossipAlive(silent)
-	clock.advance(30 * time.Second) // SIGSTOP; no tick comes
+	clock.advance(30 * time.Second) // as under SIGSTOP, Tick is not called
 	for range 3 {
 		d.Report(heard, Timeout, 0)
 		d.Report(heard, Unreachable, 0)
@@ -172,7 +172,7 @@ func TestTrialDuringGraceIsRepeated(t *testing.T) {
 	}
 }
 
-// model is the detector's rule book in its plainest form.
+// model is a minimal reference implementation of the detector's state machine.
 type model struct {
 	swim     State
 	suspect  bool
@@ -223,7 +223,7 @@ func TestDetectorFollowsItsModel(t *testing.T) {
 		for step := range 300 {
 			i, event := rnd.IntN(len(models)), rnd.IntN(6)
 			if event == 2 && models[i].swim == Dead {
-				continue // gossip never says that of the dead
+				continue // gossip never reports that a dead node has left
 			}
 			id := nodeID(i + 1)
 			models[i].step(event)
@@ -247,7 +247,7 @@ func TestDetectorFollowsItsModel(t *testing.T) {
 	}
 }
 
-// checkChain checks that each node's changes follow on from one another.
+// checkChain checks that each state change of a node starts from the node's previous state.
 func checkChain(t *testing.T, changes []Change) {
 	t.Helper()
 	last := map[ring.NodeID]State{}
@@ -266,7 +266,7 @@ func TestChangesAreDeliveredInOrder(t *testing.T) {
 	d.Subscribe(func(c Change) {
 		changes = append(changes, c)
 		d.State(id)
-		d.Report(id, OK, 0) // a subscriber may come back
+		d.Report(id, OK, 0) // a subscriber may reenter the detector
 	})
 	d.OnGossipAlive(id)
 	var wg sync.WaitGroup
@@ -294,7 +294,7 @@ func TestLatencies(t *testing.T) {
 	for i := range 640 {
 		d.Report(id, OK, time.Duration(i%100+1)*time.Millisecond)
 	}
-	// The last 64 are 77..100 and 1..40 ms: the 61st in order is 97 ms.
+	// The last 64 samples are 77..100 and 1..40 ms. The 61st smallest is 97 ms.
 	if got := d.LatencyP95(id); got != 97*time.Millisecond {
 		t.Errorf("p95 %s", got)
 	}
@@ -376,7 +376,7 @@ func TestSlowNodeIsAvoidedThoughItAnswers(t *testing.T) {
 		t.Error("slow, but not answering")
 	}
 	var avoided, used time.Duration
-	for range 600 { // a minute of pings that go well and writes that are late
+	for range 600 { // a minute of fast probes and slow writes
 		for _, due := range d.ClaimDueProbes() {
 			d.Report(due, OK, time.Millisecond)
 		}

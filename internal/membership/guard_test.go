@@ -29,7 +29,7 @@ func listenAt(t *testing.T, addr string) memberlist.Transport {
 	return transport
 }
 
-// socketNode starts a node on real sockets of the loopback.
+// socketNode starts a node on real loopback sockets.
 func socketNode(t *testing.T, i int, cluster string, join ...string) *Membership {
 	t.Helper()
 	id := nodeID(i)
@@ -50,7 +50,7 @@ func socketNode(t *testing.T, i int, cluster string, join ...string) *Membership
 	return m
 }
 
-// soon waits in real time; it is for what goes through the kernel.
+// soon polls until holds returns true. It uses real time, for tests with real sockets.
 func soon(t *testing.T, what string, holds func() bool) {
 	t.Helper()
 	for deadline := time.Now().Add(time.Minute); !holds(); time.Sleep(5 * time.Millisecond) {
@@ -93,7 +93,8 @@ func TestRandomBytesAreHarmless(t *testing.T) {
 	soon(t, "the node does not gossip any more", func() bool { return len(peer.Nodes()) == 1 })
 }
 
-// Behind the right label memberlist itself must cope: lengths that lie, truncated messages.
+// Input with a valid label reaches memberlist, which must tolerate invalid lengths and truncated
+// messages.
 func TestGarbageBehindTheLabelIsHarmless(t *testing.T) {
 	m := socketNode(t, 1, "one")
 	label := clusterLabel("one")

@@ -7,7 +7,8 @@ import (
 	"time"
 )
 
-// TestListenShutdown: sockets that nobody reads from can be closed, whatever has arrived.
+// TestListenShutdown checks that Shutdown does not block on packets and connections that were never
+// consumed.
 func TestListenShutdown(t *testing.T) {
 	transport, addr, err := Listen(context.Background(), "127.0.0.1:0", nil)
 	if err != nil {
@@ -23,7 +24,7 @@ func TestListenShutdown(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
-	time.Sleep(50 * time.Millisecond) // until the sockets' readers hold it
+	time.Sleep(50 * time.Millisecond) // let the listener goroutines receive the input
 	closed := make(chan error, 1)
 	go func() { closed <- transport.Shutdown() }()
 	select {

@@ -15,7 +15,7 @@ import (
 	"github.com/starling-db/starling/ring"
 )
 
-// lan is a network like that of a busy data centre.
+// lan returns a network with the latency and packet loss of a busy datacenter.
 func lan() *memnet.Network {
 	return memnet.New(memnet.Options{
 		Rand:       rand.New(rand.NewPCG(7, 7)),
@@ -94,7 +94,8 @@ func TestLeaveIsNotDeath(t *testing.T) {
 	})
 }
 
-// After ten minutes memberlist itself has forgotten the other side.
+// A partition must heal even after ten minutes, when memberlist has reaped the nodes on the other
+// side.
 func TestLongPartitionHeals(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		net := lan()
@@ -142,7 +143,7 @@ func TestOtherClustersIDIsRefused(t *testing.T) {
 			startPeer(t, net, 1, peerOptions{clusterID: a}),
 			startPeer(t, net, 2, peerOptions{clusterID: a, join: []string{hostAddr(1)}}),
 			startPeer(t, net, 3, peerOptions{clusterID: b, join: []string{hostAddr(1)}}),
-			// A candidate that knows no cluster meets both; that must not bring the two together.
+			// A node without a cluster ID contacts both clusters. This must not merge them.
 			startPeer(t, net, 4, peerOptions{join: []string{hostAddr(1), hostAddr(3)}}),
 		}
 		defer stopPeers(peers)
@@ -159,7 +160,7 @@ func TestOtherClustersIDIsRefused(t *testing.T) {
 	})
 }
 
-// Pods swap or change addresses: a node is its id.
+// A node is identified by its ID, so peers must find it after its pod changes address.
 func TestNodeMovesToAnotherAddress(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		net := lan()
@@ -211,7 +212,8 @@ func TestLongNamesAreRefusedAtStart(t *testing.T) {
 	}
 }
 
-// A node whose names just fit could start before its gossip had more to say. It still does, and leaves out what is new.
+// A node whose gossip metadata barely fit before the feature level was added must still start. It
+// omits the feature level.
 func TestFeatureLevelOmittedIfMetaTooLong(t *testing.T) {
 	id := nodeID(1)
 	full := func(name int, knows uint32) *pb.GossipMeta {

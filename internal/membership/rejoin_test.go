@@ -25,7 +25,7 @@ func TestLostNodeIsRejoinedPromptly(t *testing.T) {
 	})
 }
 
-// A node that has long known another hears of a third.
+// TriggerRejoin promptly contacts a new peer, even if the membership has long been stable.
 func TestNewPeerIsJoinedPromptly(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		net := lan()

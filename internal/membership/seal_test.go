@@ -13,14 +13,14 @@ func keyOf(age time.Duration, secret byte) keyring.Key {
 	return keyring.Key{CreatedMs: time.Now().Add(-age).UnixMilli(), Secret: [keyring.SecretSize]byte{secret}}
 }
 
-// TestAcceptedPackets has a packet go from one node to another, each with its own view of the keys.
+// TestAcceptedPackets sends a packet between two nodes, each with its own keyring and key policy.
 func TestAcceptedPackets(t *testing.T) {
 	old, new, other := keyOf(time.Hour, 1), keyOf(2*time.Minute, 2), keyOf(time.Hour, 3)
 	label := []byte("label")
 	for name, c := range map[string]struct {
 		from, to     keyring.Ring
-		shares, asks bool          // the sender seals, the receiver wants it sealed
-		apart        time.Duration // since some node did not
+		shares, asks bool          // the sender encrypts; the receiver requires encryption
+		apart        time.Duration // time since some node last lacked the keys
 		arrives      bool
 	}{
 		"plaintext":                      {arrives: true},
@@ -52,7 +52,7 @@ func TestAcceptedPackets(t *testing.T) {
 	}
 }
 
-// TestDamagedPackets changes and cuts a sealed packet at each byte.
+// TestDamagedPackets corrupts and truncates an encrypted packet at each byte.
 func TestDamagedPackets(t *testing.T) {
 	s := &keyManager{now: time.Now}
 	s.setKeys(keyring.Ring{keyOf(time.Hour, 1)}, KeyPolicy{Encrypt: true, AllNodesShareKeys: true})
@@ -72,7 +72,7 @@ func TestDamagedPackets(t *testing.T) {
 	}
 }
 
-// TestNewNodeLearnsKeys has a node without keys join two that seal their packets.
+// TestNewNodeLearnsKeys joins a node without keys to two nodes that encrypt their packets.
 func TestNewNodeLearnsKeys(t *testing.T) {
 	ring := keyring.Ring{keyOf(time.Hour, 1)}
 	all := KeyPolicy{Encrypt: true, Distribute: true, AllNodesShareKeys: true}
