@@ -8,7 +8,7 @@ import (
 	"testing"
 )
 
-// replica is a naive copy of what a tree sums up.
+// replica is a Merkle tree together with a plain map of the items that it covers.
 type replica struct {
 	tree  *Tree
 	items map[string]string
@@ -27,7 +27,7 @@ func sumOf(key, digest string) Hash {
 	return HashItem([]byte(key), []byte(digest))
 }
 
-// set gives an item a digest; an empty one removes it.
+// set sets an item's digest. An empty digest removes the item.
 func (r *replica) set(key, digest string) {
 	leaf := leafOf(key, r.tree.height)
 	r.tree.SetLeaf(leaf, r.tree.leaves[leaf].Sub(sumOf(key, r.items[key])).Add(sumOf(key, digest)))
@@ -36,7 +36,7 @@ func (r *replica) set(key, digest string) {
 	}
 }
 
-// counted is the tree of what is there, made anew.
+// counted builds a tree from scratch from the current items.
 func (r *replica) counted() *Tree {
 	t := New(r.tree.height)
 	for key, digest := range r.items {
@@ -46,7 +46,7 @@ func (r *replica) counted() *Tree {
 	return t
 }
 
-// walk lets a ask b, and returns the leaves found and how many sums were sent.
+// walk compares a with b, and returns the differing leaves and the number of hashes that b sent.
 func walk(t testing.TB, a, b *Tree, most int) (leaves []int, sums int) {
 	t.Helper()
 	w := NewWalk(a.height, most)
@@ -69,7 +69,8 @@ func walk(t testing.TB, a, b *Tree, most int) (leaves []int, sums int) {
 	}
 }
 
-// The leaves that a walk finds are those that hold an item which differs, whatever happened to both sides before.
+// A walk finds exactly the leaves that contain a differing item, regardless of the update history
+// of either replica.
 func TestWalkFindsDifferingLeaves(t *testing.T) {
 	for seed := range uint64(200) {
 		r := rand.New(rand.NewPCG(seed, 1))
@@ -121,7 +122,7 @@ func TestWalkFindsDifferingLeaves(t *testing.T) {
 	}
 }
 
-// One item that differs among many costs a path down the tree, not the tree.
+// Finding a single differing item transfers only the hashes along one root-to-leaf path.
 func TestWalkSendsAPath(t *testing.T) {
 	a, b := newReplica(12), newReplica(12)
 	for i := range 5000 {
@@ -135,7 +136,7 @@ func TestWalkSendsAPath(t *testing.T) {
 	}
 }
 
-// A tree that changes under a walk makes it neither fail nor run for ever.
+// A walk terminates without error even if the trees change between its steps.
 func TestWalkUnderChange(t *testing.T) {
 	r := rand.New(rand.NewPCG(1, 2))
 	for range 200 {
@@ -171,7 +172,7 @@ func TestWalkUnderChange(t *testing.T) {
 	}
 }
 
-// Sums at any depth are those of what is below, and the order in which items came doesn't show.
+// Each node's hash is the sum of its children's hashes, and does not depend on insertion order.
 func TestSums(t *testing.T) {
 	a, b := newReplica(6), newReplica(6)
 	for i := range 300 {
@@ -205,7 +206,7 @@ func TestEncoding(t *testing.T) {
 	}
 }
 
-// What the other side sends may be anything.
+// Input from the peer is untrusted, and must be validated.
 func TestWalkRejectsInvalidInput(t *testing.T) {
 	tree := New(10)
 	for _, c := range []struct {
