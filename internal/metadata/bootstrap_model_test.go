@@ -21,17 +21,17 @@ import (
 // modelState is one state of the model. Messages form sets: once sent, a message can be delivered
 // at any time and any number of times.
 type modelState struct {
-	votes     [3]int8  // by node: the proposal that it voted for, 0 none
-	decided   [3]int8  // by node: the proposal whose cluster it is in, 0 none
-	drawn     [2]int8  // by founder: how many proposals it has drawn; the last may be live
-	abandoned [2]int8  // by founder: how many it has given up
-	granted   [2]uint8 // by founder: bits of the nodes whose grants for the live proposal it remembers; lost by a crash
-	asked     uint8    // bits of the proposals that VOTE was sent for
-	cancelled uint8    // and CANCEL
-	told      uint8    // and DECIDE
+	votes     [3]int8  // per node: the proposal that it voted for, or 0
+	decided   [3]int8  // per node: the proposal whose cluster it joined, or 0
+	drawn     [2]int8  // per proposer: proposals created; the last may be active
+	abandoned [2]int8  // per proposer: proposals abandoned
+	granted   [2]uint8 // per proposer: bitmask of votes for its active proposal; lost in a crash
+	asked     uint8    // bitmask of the proposals for which VOTE was sent
+	cancelled uint8    // likewise for CANCEL
+	told      uint8    // likewise for DECIDE
 }
 
-// Proposals 1 and 2 are of founder 0, 3 and 4 of founder 1.
+// Proposals 1 and 2 belong to proposer 0, and proposals 3 and 4 to proposer 1.
 const perFounder = 2
 
 func proposalOf(founder int, nth int8) int8 { return int8(founder)*perFounder + nth }
@@ -43,19 +43,19 @@ func (w modelState) live(f int) int8 {
 	return 0
 }
 
-// modelRules are what a test takes away to see the model fail.
+// modelRules disables safety rules, so that tests can confirm that the model detects violations.
 type modelRules struct {
-	freeVotes    bool // a voter takes the latest proposal, whatever it voted for
-	hastyFounder bool // a founder may decide a proposal that it gave up
+	freeVotes    bool // a voter grants the latest proposal, ignoring its earlier vote
+	hastyFounder bool // a proposer may commit a proposal that it abandoned
 }
 
 type model struct {
 	t         *testing.T
 	nodes     int
-	proposals map[int8]*pb.Propose // steps unset
+	proposals map[int8]*pb.Propose // templates with Step unset
 	docs      map[int8]*Document
 	rules     modelRules
-	answers   map[modelRequest]modelReply // what rule said, for the same question is asked in many worlds
+	answers   map[modelRequest]modelReply // memoized, because requests recur in many states
 }
 
 type modelRequest struct {
@@ -93,7 +93,8 @@ func newModel(t *testing.T, nodes int, rules modelRules) *model {
 	return m
 }
 
-// rule asks the code under test what node i answers to a message about a proposal.
+// rule returns the real voter's reply when node i receives a message about a proposal. It memoizes
+// the result.
 func (m *model) rule(w modelState, i int, step pb.Propose_Step, proposal int8) (voteResult, error) {
 	q := modelRequest{i, step, proposal, w.votes[i], w.decided[i]}
 	a, known := m.answers[q]
@@ -124,7 +125,8 @@ func (m *model) ask(w modelState, i int, step pb.Propose_Step, proposal int8) (v
 	})
 }
 
-// deliver applies one message to node i. The reply may be lost: both worlds come back.
+// deliver applies one message to node i. It returns the successor states for both a lost and a
+// delivered reply.
 func (m *model) deliver(w modelState, i int, step pb.Propose_Step, proposal int8) []modelState {
 	r, err := m.rule(w, i, step, proposal)
 	if err != nil {
@@ -160,7 +162,7 @@ func (m *model) next(w modelState) (out []modelState) {
 			out = append(out, v)
 		}
 		if free && live > 0 {
-			v := w // give it up: durable first, the cancellations may follow or not
+			v := w // abandon durably; the cancellations may or may not follow
 			v.abandoned[f]++
 			if !m.rules.hastyFounder {
 				v.granted[f] = 0
@@ -210,8 +212,8 @@ func (w modelState) clusters() (ids []int8) {
 	return ids
 }
 
-// explore visits all worlds that can be reached and returns how many, and one with two clusters, if
-// there is any.
+// explore searches all reachable states. It returns the number visited, a state with two clusters
+// if it finds one, and whether any cluster was formed.
 func (m *model) explore() (visited int, bad *modelState, founded bool) {
 	seen := map[modelState]bool{{}: true}
 	queue := []modelState{{}}

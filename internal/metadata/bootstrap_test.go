@@ -57,15 +57,15 @@ func TestBootstrapSurvivesRestart(t *testing.T) {
 	}
 }
 
-// Steps of a founding in random order, with messages and replies lost, and processes that end at any of their
-// durable writes. All nodes end in one cluster, and never is there a second.
+// Bootstrap steps run in random order, while requests and replies are lost and processes crash at
+// any durable write. All nodes must end up in one cluster, and a second cluster must never form.
 func TestBootstrapSurvivesCrashesAndLoss(t *testing.T) {
 	for seed := range uint64(100) {
 		bootstrapUnderFaults(t, seed, 2+int(seed%4), func(id ring.NodeID) bool { return id == nodeID(0) }, true)
 	}
 }
 
-// Nodes that disagree about who the founder is: there may be no cluster, but there are never two.
+// If nodes disagree about which is the bootstrap node, they may form no cluster, but never two.
 func TestCompetingBootstrapsNeverFormTwoClusters(t *testing.T) {
 	decided := 0
 	for seed := range uint64(60) {
@@ -77,7 +77,8 @@ func TestCompetingBootstrapsNeverFormTwoClusters(t *testing.T) {
 	}
 }
 
-// bootstrapUnderFaults returns how many clusters were founded, failing when that is more than one, or with must none.
+// bootstrapUnderFaults returns the number of clusters formed. It fails the test if there is more
+// than one, or if must is set and there is none.
 func bootstrapUnderFaults(t *testing.T, seed uint64, n int, founder func(ring.NodeID) bool, must bool) int {
 	t.Helper()
 	r := rand.New(rand.NewPCG(seed, 2))
@@ -163,7 +164,7 @@ func TestBootstrapReplacesProposalAfterWipe(t *testing.T) {
 	ctx := t.Context()
 	lost := nodeID(2)
 	c.setDeliver(func(from, to ring.NodeID) bool { return to != lost })
-	takeStep(t, c, 0) // proposes, gets the votes of itself and of node 1
+	takeStep(t, c, 0) // node 0 proposes, and nodes 0 and 1 vote for it
 	first := bytes.Clone(c.node(0).bootstrap.proposal.GetProposalId())
 	c.setDead(lost, true)
 	c.setDeliver(nil)
@@ -171,7 +172,7 @@ func TestBootstrapReplacesProposalAfterWipe(t *testing.T) {
 	if w := c.node(0).BootstrapStatus(); w != "cannot bootstrap the cluster yet: node n2 ("+lost.String()+") is unreachable" {
 		t.Errorf("while a voter is away: %q", w)
 	}
-	c.add(nodeID(7), "n2") // comes back with an empty disk: another node
+	c.add(nodeID(7), "n2") // n2 returns with an empty disk, and so with a new ID
 	for range 4 {
 		takeStep(t, c, 0)
 	}

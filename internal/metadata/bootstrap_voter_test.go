@@ -13,7 +13,8 @@ import (
 	"github.com/starling-db/starling/ring"
 )
 
-// newTestVoter is a voter that nodes 0 and 1 of three may ask, and a valid request of node 0.
+// newTestVoter returns the voter of node 2 in a three-node cluster, and a valid vote request from
+// node 0.
 func newTestVoter(t *testing.T) (bootstrapVoter, *pb.Propose) {
 	t.Helper()
 	c := newCluster(t, 3, func(o *Options) { o.ExpectedMembers = 3 })
@@ -35,7 +36,7 @@ func newTestVoter(t *testing.T) (bootstrapVoter, *pb.Propose) {
 	}
 }
 
-// change decodes a proposal's document, changes it and puts it back.
+// change applies f to the cluster metadata in a proposal.
 func change(t *testing.T, p *pb.Propose, f func(*pb.ClusterDocument)) {
 	t.Helper()
 	d := new(pb.ClusterDocument)

@@ -96,7 +96,7 @@ func TestBucketOpsNeedACluster(t *testing.T) {
 	}
 }
 
-// acts are the three changes of a bucket "b", which exists but for create.
+// acts holds the three bucket operations. Alter and drop use the existing bucket "b".
 var acts = map[string]func(context.Context, *Manager) error{
 	"create": func(ctx context.Context, m *Manager) error {
 		_, _, err := m.Catalog().Create(ctx, &pb.Bucket{Name: "new"})
@@ -149,7 +149,7 @@ func TestBucketOpsReportUnknownOutcome(t *testing.T) {
 			c.setDeliver(nil)
 			err := act(t.Context(), c.node(0))
 			if name == "drop" && errors.Is(err, ErrUnknownBucket) {
-				err = nil // it had taken effect here
+				err = nil // the first attempt took effect locally
 			}
 			if err != nil {
 				t.Errorf("trying again: %v", err)
@@ -173,9 +173,9 @@ func TestBucketOpsSurviveMajorityRestart(t *testing.T) {
 	}
 }
 
-// Nodes create one bucket with different settings at once, over a network that loses messages. At
-// most one succeeds; then all have its settings. Nobody gets stuck: once messages arrive, every
-// create has an answer.
+// Nodes concurrently create the same bucket with different settings over a lossy network. At most
+// one succeeds, and all nodes then have its settings. Once messages are delivered again, every
+// create gets a definite result.
 func TestConflictingCreatesNeverBothSucceed(t *testing.T) {
 	c := bootstrapCluster(t, 5)
 	var mu sync.Mutex
@@ -306,7 +306,7 @@ func TestNextCreateCompletesWinningReservation(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	for i := range 2 { // its creator ended here
+	for i := range 2 { // the creator crashes after a majority has granted the reservation
 		if _, err := c.node(i).catalog.grantReservation(t.Context(), proto.CloneOf(e), 0, 0); err != nil {
 			t.Fatal(err)
 		}

@@ -26,7 +26,7 @@ func TestBucketIDs(t *testing.T) {
 			seen[id] = name
 		}
 	}
-	// Data on disk stands under these ids: they must never change.
+	// Data on disk is keyed by these IDs, so they must never change.
 	if id := BucketID("default", 1); id != goldenDefaultID {
 		t.Errorf("the id of default is %#x", id)
 	}

@@ -16,8 +16,8 @@ import (
 	"github.com/starling-db/starling/ring"
 )
 
-// documentGenerator draws documents of one cluster, as different nodes at different times may hold
-// them.
+// documentGenerator generates random versions of one cluster's metadata, as different nodes may
+// hold them at different times.
 type documentGenerator struct {
 	r      *rand.Rand
 	id     []byte
@@ -42,7 +42,7 @@ func newDocumentGenerator(t testing.TB, seed uint64) *documentGenerator {
 	return u
 }
 
-// testLayout is one of so many members.
+// testLayout returns a layout with the given number of members.
 func testLayout(t testing.TB, nodes int, version uint64) *ring.Layout {
 	t.Helper()
 	var members []ring.Member
@@ -97,7 +97,8 @@ func (u *documentGenerator) generate(t testing.TB) *Document {
 	return doc
 }
 
-// change is how epoch n came about, installed by one node or another.
+// change returns a history entry for epoch n. Its install time is random, as it differs between
+// nodes.
 func (u *documentGenerator) change(n uint64) *pb.EpochChange {
 	return &pb.EpochChange{Kind: pb.EpochChange_KIND_BEGUN, ToVersion: n, AtHlc: 1 + u.r.Uint64N(3)}
 }

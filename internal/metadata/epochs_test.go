@@ -14,7 +14,7 @@ import (
 	"github.com/starling-db/starling/ring"
 )
 
-// mustEpoch takes what Begin, Commit and Abort return.
+// mustEpoch unwraps the result of Begin, Commit or Abort, and panics on error.
 func mustEpoch(e *ring.Epoch, err error) *ring.Epoch {
 	if err != nil {
 		panic(err)
@@ -22,7 +22,7 @@ func mustEpoch(e *ring.Epoch, err error) *ring.Epoch {
 	return e
 }
 
-// moveTo begins a move of a test's cluster to these nodes.
+// moveTo returns the epoch that begins a rebalance onto the given nodes.
 func moveTo(t testing.TB, from *ring.Epoch, nodes ...int) *ring.Epoch {
 	t.Helper()
 	var members []ring.Member
@@ -50,7 +50,7 @@ func TestInstall(t *testing.T) {
 	aborted := mustEpoch(begun.Abort())
 	committed := mustEpoch(begun.Commit())
 	other := moveTo(t, first, 0, 2)
-	away := c.node(1) // misses the epoch between
+	away := c.node(1) // misses the intermediate epoch
 	if err := away.InstallEpoch(t.Context(), committed); err != nil || away.Snapshot().Epoch.Number != 2 ||
 		len(away.Snapshot().History) != 0 {
 		t.Errorf("skipped one: %v, at %d", err, away.Snapshot().Epoch.Number)
@@ -147,7 +147,8 @@ func TestIncompatibleEpochHistories(t *testing.T) {
 	}
 }
 
-// TestHistoryIsAJoin: beyond its bound, too.
+// TestHistoryIsAJoin checks that mergeHistory is a semilattice join, even when histories exceed
+// maxHistoryEntries.
 func TestHistoryIsAJoin(t *testing.T) {
 	rng := rand.New(rand.NewPCG(7, 7))
 	draw := func() map[uint64]*pb.EpochChange {
@@ -178,8 +179,8 @@ func TestHistoryIsAJoin(t *testing.T) {
 	}
 }
 
-// change installs on every node what the old members decided, as a proposer does: with all that
-// they know.
+// change installs the epochs on every live node, as a proposer does after the old members have
+// committed them.
 func (c *cluster) change(t *testing.T, epochs ...*ring.Epoch) {
 	t.Helper()
 	for _, e := range epochs {
@@ -238,7 +239,7 @@ func TestReservationsAcrossMembershipChange(t *testing.T) {
 			t.Fatalf("fence: %v", err)
 		}
 	}
-	for _, tried := range []struct { // a drop is last: node 3 keeps it, and others may hear of it
+	for _, tried := range []struct { // drop is last: node 3 applies it locally, and it may spread
 		name string
 		act  func() error
 	}{
@@ -265,8 +266,8 @@ func TestReservationsAcrossMembershipChange(t *testing.T) {
 	}
 }
 
-// TestUnresolvableReservations: the members that decide about a claim are away. The next generation
-// is had instead.
+// TestUnresolvableReservations checks that if the outcome of a reservation depends on unreachable
+// members, the bucket is created with the next generation instead.
 func TestUnresolvableReservations(t *testing.T) {
 	c := bootstrapCluster(t, 3)
 	ctx := t.Context()
@@ -301,7 +302,7 @@ func TestUnresolvableReservations(t *testing.T) {
 			t.Errorf("%s: %v", what, err)
 		}
 	}
-	// Where the proposer asks for it, claims are left behind.
+	// With force set, BlockBucketChanges ignores pending reservations.
 	begun := moveTo(t, c.node(0).Snapshot().Epoch, 0, 1)
 	c.change(t, begun)
 	other, err := c.node(0).catalog.newReservation(c.node(0).current.Load(), &pb.Bucket{Name: "later", N: 1, R: replicaCount(1), W: replicaCount(1), Conflict: 1, Durability: 1}, 1)

@@ -14,7 +14,7 @@ import (
 	pb "github.com/starling-db/starling/proto/starling/v1"
 )
 
-// laterField is a field that a later version has added to a message: its number is far above those in use.
+// laterField encodes a field from a newer release. Its field number is far above those in use.
 func laterField(value string) []byte {
 	return protowire.AppendString(protowire.AppendTag(nil, 900, protowire.BytesType), value)
 }
@@ -53,7 +53,8 @@ func TestFieldsOfLaterVersionsAreKept(t *testing.T) {
 	}
 }
 
-// A member of an earlier version passes entries on without what it doesn't know. They never replace the fuller ones.
+// A member of an older release drops unknown fields from the entries that it forwards. Such entries
+// must never replace the complete ones.
 func TestFieldsDroppedByOlderReleaseSurviveMerge(t *testing.T) {
 	for n := 1; n <= 255; n++ {
 		entry := func(ttl int64) *pb.BucketEntry {
@@ -67,7 +68,7 @@ func TestFieldsDroppedByOlderReleaseSurviveMerge(t *testing.T) {
 	}
 }
 
-// A node does not take over the document of a cluster that uses what only later versions know, nor start with one.
+// A node neither merges nor starts with cluster metadata that requires a newer feature level.
 func TestOldReleaseCannotJoin(t *testing.T) {
 	c := bootstrapCluster(t, 2)
 	later := proto.CloneOf(c.node(1).current.Load().doc.wire)
@@ -88,7 +89,8 @@ func TestOldReleaseCannotJoin(t *testing.T) {
 	}
 }
 
-// What is wanted of a bucket after a disaster is refused while a member would drop it.
+// Setting recovery objectives raises the required feature level, which excludes older releases that
+// would drop them.
 func TestObjectivesRequireFeatureLevel(t *testing.T) {
 	c := bootstrapCluster(t, 3)
 	if b, _, err := c.node(0).Catalog().Create(t.Context(), &pb.Bucket{Name: "b", RpoMs: 5000}); err != nil || b.RPO != 5*time.Second || b.RTO != 0 {

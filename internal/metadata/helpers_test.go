@@ -34,16 +34,18 @@ var (
 // nodeID is the id of the test's node i.
 func nodeID(i int) ring.NodeID { return ring.NodeID{0: 0x60, 6: 0x40, 8: 0x80, 15: byte(i + 1)} }
 
-// clusters counts the test's clusters: each draws other ids.
+// clusters counts the test clusters. It seeds their random sources, so that they generate different
+// IDs.
 var clusters atomic.Uint32
 
-// disk is a node's storage: what was set is durable. A process that uses it ends at a write when left runs out.
+// disk is a node's fake storage, on which every write is durable. It can simulate a process crash
+// after a set number of writes.
 type disk struct {
 	mu      sync.Mutex
 	meta    map[string][]byte
 	adopted [16]byte
-	left    int  // writes until the crash; negative: none
-	after   bool // the crash comes after its write has become durable
+	left    int  // writes until the crash; negative disables the crash
+	after   bool // the write that crashes becomes durable first
 	down    bool
 	writes  int
 }
@@ -105,7 +107,7 @@ func (d *disk) isDown() bool {
 	return d.down
 }
 
-// cluster is a set of Managers that call each other through a network that the test may disturb.
+// cluster is a set of Managers connected by a fake network with fault injection.
 type cluster struct {
 	t     testing.TB
 	hlc   atomic.Uint64
@@ -117,7 +119,7 @@ type cluster struct {
 	nodes map[ring.NodeID]*Manager
 	disks map[ring.NodeID]*disk
 	dead  map[ring.NodeID]bool
-	// deliver decides about each message and each reply; nil: all arrive.
+	// deliver reports whether a request or reply arrives. If nil, all messages arrive.
 	deliver func(from, to ring.NodeID) bool
 }
 
@@ -146,7 +148,7 @@ func (c *cluster) add(id ring.NodeID, name string) *Manager {
 	return c.start(id)
 }
 
-// start makes a Manager on the node's disk, as a process that starts does.
+// start opens a Manager on the node's disk, simulating a process start or restart.
 func (c *cluster) start(id ring.NodeID) *Manager {
 	c.t.Helper()
 	c.mu.Lock()
@@ -224,7 +226,8 @@ func (c *cluster) setDead(id ring.NodeID, dead bool) {
 	c.dead[id] = dead
 }
 
-// setDeliver says which messages arrive from now on; nil: all. Requests may still be under way.
+// setDeliver replaces the message filter; nil delivers all messages. Earlier requests may still be
+// in flight.
 func (c *cluster) setDeliver(deliver func(from, to ring.NodeID) bool) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -239,7 +242,7 @@ func (c *cluster) get(id ring.NodeID) *Manager {
 	return c.nodes[id]
 }
 
-// ids are the nodes in a fixed order.
+// ids returns the sorted node IDs.
 func (c *cluster) ids() []ring.NodeID {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -274,7 +277,7 @@ func call[Req, Reply any](ctx context.Context, c *cluster, from, to ring.NodeID,
 	return reply, err
 }
 
-// bootstrapCluster makes the nodes found their cluster, the first of them being the founder, and returns it.
+// bootstrapCluster returns a bootstrapped cluster of n nodes, with node 0 as the bootstrap node.
 func bootstrapCluster(t testing.TB, n int) *cluster {
 	t.Helper()
 	c := newCluster(t, n, func(o *Options) {
@@ -284,7 +287,7 @@ func bootstrapCluster(t testing.TB, n int) *cluster {
 	return c
 }
 
-// run has all nodes found their cluster.
+// run runs Bootstrap on all nodes concurrently, and waits for them.
 func (c *cluster) run(t testing.TB) {
 	t.Helper()
 	var all sync.WaitGroup
@@ -298,7 +301,7 @@ func (c *cluster) run(t testing.TB) {
 	all.Wait()
 }
 
-// converge exchanges documents between all nodes that live until they are equal.
+// converge syncs cluster metadata between all live nodes, so that they agree.
 func (c *cluster) converge(t testing.TB) {
 	t.Helper()
 	for range 2 {

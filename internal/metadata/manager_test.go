@@ -45,9 +45,9 @@ func TestANodeIsTheOnlyWriterOfItsEntry(t *testing.T) {
 	if a := c.node(1).Snapshot().Nodes[nodeID(0)]; a.PeerAddr != "moved:7401" {
 		t.Errorf("the peer knows %+v", a)
 	}
-	// The disk is put back: the cluster remembers a later generation of the entry than the node
-	// itself.
-	stale := c.start(nodeID(0)) // has the old address, by the test's set-up
+	// The node restarts at its old address. Its entry must supersede the one that the cluster has
+	// stored.
+	stale := c.start(nodeID(0)) // start always sets the original address
 	c.converge(t)
 	if a := c.node(1).Snapshot().Nodes[nodeID(0)]; a.PeerAddr != "n0:7401" || a.Generation <= generation+1 || stale.Self() != a {
 		t.Errorf("after the node has come back: %+v", a)
@@ -213,12 +213,12 @@ func TestPlan(t *testing.T) {
 			t.Errorf("%s: step %d (%s), want %d", name, got, why, c.want)
 		}
 	}
-	// One that joins automatically needs no operator for it.
+	// A node that joins automatically must not ask the operator to run cluster join.
 	if got, _, why := (bootstrapView{autoJoin: true, candidates: three}).plan(); got != stepWait || strings.Contains(why, "cluster join") {
 		t.Errorf("a node that joins automatically: step %d (%s)", got, why)
 	}
-	// What it waits for helps only if it is true: a node can't join under a name that is taken, nor
-	// where nobody is.
+	// The reported reason must be accurate: a node cannot join if its name is taken or if it has
+	// found no other node.
 	me := cand(0, "d")
 	for name, c := range map[string]struct {
 		s    bootstrapView
@@ -236,7 +236,7 @@ func TestPlan(t *testing.T) {
 			t.Errorf("%s: it says %q, want %q", name, why, c.want)
 		}
 	}
-	// The founder is always among those who found, the others are chosen by id.
+	// The bootstrap node is always an initial member. The others are chosen by ID.
 	s := bootstrapView{self: nodeID(9), isBootstrapNode: true, expectedMembers: 2, candidates: append([]Candidate{cand(9, "z")}, three...)}
 	if _, members, _ := s.plan(); len(members) != 2 || members[0].ID != nodeID(9) || members[1].ID != nodeID(0) {
 		t.Errorf("the electorate is %v", members)

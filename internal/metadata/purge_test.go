@@ -15,7 +15,7 @@ import (
 	"github.com/starling-db/starling/ring"
 )
 
-// now is the latest time that the cluster's clocks have shown.
+// now returns the current value of the cluster's shared clock.
 func (c *cluster) now() causal.HLC { return causal.HLC(c.hlc.Load()) }
 
 func (c *cluster) bucketNames(id ring.NodeID) (out []string) {
@@ -42,7 +42,7 @@ func TestDroppedBucketsArePurged(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
-	before := c.node(2).EncodedDocument() // of a node that has not heard of all drops
+	before := c.node(2).EncodedDocument() // from a node that has not seen all drops
 	c.converge(t)
 	if n, err := c.node(1).Catalog().PurgeDropped(ctx, c.now()); err != nil || n != 4 {
 		t.Fatalf("forgot %d names: %v", n, err)
@@ -166,7 +166,7 @@ func TestPurgedBucketDataIsRemoved(t *testing.T) {
 	}
 }
 
-// only has messages pass between these nodes alone.
+// only returns a message filter that delivers only messages between the given nodes.
 func only(nodes ...int) func(from, to ring.NodeID) bool {
 	return func(from, to ring.NodeID) bool {
 		among := func(id ring.NodeID) bool {
@@ -202,7 +202,7 @@ func TestStaleReservationDoesNotResurrectBucket(t *testing.T) {
 	if _, _, err := c.node(0).Catalog().Create(ctx, &pb.Bucket{Name: "x", N: 1}); !errors.Is(err, ErrBucketExists) {
 		t.Fatalf("create it with other settings: %v", err)
 	}
-	c.node(0).catalog.peerCalls.Wait() // what it had still to send is there
+	c.node(0).catalog.peerCalls.Wait() // wait for its in-flight messages
 	c.setDeliver(only(1, 2, 3))
 	if err := c.node(1).Catalog().Drop(ctx, "x"); err != nil {
 		t.Fatal(err)
@@ -246,7 +246,7 @@ func TestEpochPropagatesWithAllBuckets(t *testing.T) {
 	if _, _, err := c.node(0).Catalog().Create(ctx, &pb.Bucket{Name: DefaultBucket}); err != nil {
 		t.Fatal(err)
 	}
-	c.node(0).catalog.peerCalls.Wait() // all of them have heard of it
+	c.node(0).catalog.peerCalls.Wait() // wait until all reachable peers have the update
 	c.setDeliver(only(2, 3, 4))
 	if _, _, err := c.node(3).Catalog().Create(ctx, &pb.Bucket{Name: "b", N: 1}); !errors.Is(err, ErrBucketExists) {
 		t.Errorf("bucket %x was created over the one that is there: %v", b.ID, err)
@@ -260,7 +260,7 @@ func TestPurgeNeverLosesOrResurrectsBuckets(t *testing.T) {
 	forgotten := 0
 	for seed := range uint64(61) {
 		if seed == 60 {
-			seed = 1347 // a request knows of an earlier bucket that was dropped, and not of the one that is there
+			seed = 1347 // a request sees a dropped generation of a bucket, but not the live one
 		}
 		r := rand.New(rand.NewPCG(seed, 7))
 		c := bootstrapCluster(t, 3)
@@ -269,7 +269,7 @@ func TestPurgeNeverLosesOrResurrectsBuckets(t *testing.T) {
 		names, next := []string{"b0", "b1", "b2", "b3"}, 4
 		for range 80 {
 			c.setDeliver(nil)
-			if r.IntN(2) == 0 { // a node doesn't hear another one, or its own requests get no answers
+			if r.IntN(2) == 0 { // a one-way partition, which drops requests or replies
 				deaf, to := nodeID(r.IntN(3)), nodeID(r.IntN(3))
 				c.setDeliver(func(a, b ring.NodeID) bool { return a != to || b != deaf })
 			}
@@ -291,7 +291,7 @@ func TestPurgeNeverLosesOrResurrectsBuckets(t *testing.T) {
 					want[name] = 0
 				}
 			default:
-				n, _ := m.Catalog().PurgeDropped(t.Context(), c.now()) // an error says that not all took part
+				n, _ := m.Catalog().PurgeDropped(t.Context(), c.now()) // fails unless all nodes respond
 				forgotten += n
 			}
 			if unknown {
@@ -316,7 +316,8 @@ func TestPurgeNeverLosesOrResurrectsBuckets(t *testing.T) {
 	}
 }
 
-// There is no limit on how many names a cluster uses one after the other, nor on how often it uses one of them.
+// A cluster can create and drop any number of bucket names over time, and reuse a name any number
+// of times.
 func TestUnboundedCreateAndDrop(t *testing.T) {
 	c := bootstrapCluster(t, 1)
 	m := c.node(0)

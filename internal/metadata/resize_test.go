@@ -8,7 +8,8 @@ import (
 	"github.com/starling-db/starling/ring"
 )
 
-// TestResizedBucket: what a bucket's N is says the epoch. Settings are judged by that, and by what it will be.
+// TestResizedBucket checks that the epoch determines a bucket's N, and that settings are validated
+// against both the current and the pending N.
 func TestResizedBucket(t *testing.T) {
 	c := bootstrapCluster(t, 5)
 	ctx := t.Context()
@@ -85,7 +86,8 @@ func TestStagedReplicas(t *testing.T) {
 	}
 }
 
-// TestBucketByDatacenter: how many replicas each datacenter holds says the epoch, too, and a new bucket can't.
+// TestBucketByDatacenter checks that the epoch determines a bucket's replicas per datacenter, and
+// that Create cannot set them.
 func TestBucketByDatacenter(t *testing.T) {
 	c := bootstrapCluster(t, 3)
 	ctx := t.Context()

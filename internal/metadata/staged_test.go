@@ -88,7 +88,8 @@ func TestStaged(t *testing.T) {
 	}
 }
 
-// TestStagedMerge: documents of nodes that know other layouts may be merged in any order.
+// TestStagedMerge checks that the merge order does not matter for metadata from nodes with
+// different layouts.
 func TestStagedMerge(t *testing.T) {
 	rng := rand.New(rand.NewPCG(1, 9))
 	first := ring.Genesis(testLayout(t, 3, 5))
@@ -114,7 +115,7 @@ func TestStagedMerge(t *testing.T) {
 			if rng.IntN(2) == 0 {
 				w.Departed[key] = &pb.Departure{Epoch: uint64(1 + rng.IntN(3)), Gone: rng.IntN(2) == 0, Candidate: rng.IntN(2) == 0}
 			}
-			if far := nodeID(10 + i); rng.IntN(2) == 0 { // one that the ring does not name
+			if far := nodeID(10 + i); rng.IntN(2) == 0 { // a node outside the ring
 				w.Nodes[hex.EncodeToString(far[:])] = &pb.NodeAttributes{Id: far[:], Generation: rng.Uint64N(3)}
 				w.Departed[hex.EncodeToString(far[:])] = &pb.Departure{Epoch: 1, Gone: rng.IntN(2) == 0, Candidate: rng.IntN(2) == 0}
 			}

@@ -8,7 +8,7 @@ import (
 	"github.com/starling-db/starling/storage"
 )
 
-// A cluster founded on the real storage is there after the process has started again.
+// A cluster bootstrapped on real storage survives a restart.
 func TestBootstrapOnStorage(t *testing.T) {
 	fs := vfs.NewMem()
 	open := func() *storage.Store {

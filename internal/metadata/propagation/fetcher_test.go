@@ -64,14 +64,14 @@ func TestSelectorIsBounded(t *testing.T) {
 	}
 }
 
-// fixture is what one Spreader sees.
+// fixture is a fake Source for one Fetcher.
 type fixture struct {
-	mu      sync.Mutex // held by the test but for the time that it sleeps
+	mu      sync.Mutex // held by the test except while it sleeps
 	own     uint64
 	peers   []Peer
 	fetched []ring.NodeID
 	fail    map[ring.NodeID]bool
-	hang    chan struct{} // until it is closed; nil: it doesn't
+	hang    chan struct{} // if not nil, Fetch blocks until it is closed
 }
 
 var errAway = errors.New("away")
@@ -131,7 +131,7 @@ func (w *fixture) after(d time.Duration) []ring.NodeID {
 	return got
 }
 
-// Each fingerprint is fetched once, whoever has it, and soon after gossip shows it.
+// Each fingerprint is fetched once, however many peers have it, and soon after gossip reports it.
 func TestFetchesOnce(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := &fixture{own: 1, peers: []Peer{peerOf(1, 5, 0), peerOf(2, 5, 0), peerOf(3, 6, 0)}}
@@ -154,7 +154,8 @@ func TestFetchesOnce(t *testing.T) {
 	})
 }
 
-// Who can't be asked is left alone for a while, and others with the same fingerprint are asked at once.
+// After a failed fetch, the Fetcher backs off from that peer, but fetches from other peers without
+// waiting.
 func TestFetchesFromAnotherPeer(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := &fixture{own: 1, peers: []Peer{peerOf(1, 5, 9), peerOf(2, 6, 0)}, fail: map[ring.NodeID]bool{{1}: true}}

@@ -40,7 +40,7 @@ const (
 	settleTime, quietTime = 2 * time.Minute, time.Minute
 )
 
-// memory is the metadata of a node that never restarts.
+// memory is an in-memory metadata store for a node that never restarts.
 type memory struct {
 	mu   sync.Mutex
 	meta map[string][]byte
@@ -68,7 +68,7 @@ type scale struct {
 	nodes []*member
 	byID  map[ring.NodeID]*member
 	rand  *rand.ChaCha8
-	// fetched counts the bytes of documents, gossiped those of packets and streams.
+	// fetched counts the bytes of cluster metadata fetched.
 	fetched atomic.Int64
 }
 
@@ -78,8 +78,8 @@ type member struct {
 	m      *metadata.Manager
 	list   *membership.Membership
 	spread *propagation.Fetcher
-	served atomic.Int64 // documents given away
-	learnt atomic.Int64 // when it had the new epoch, unix nanoseconds
+	served atomic.Int64 // fetches served to peers
+	learnt atomic.Int64 // when it learned the new epoch, in Unix nanoseconds
 }
 
 func scaleID(i int) ring.NodeID {
@@ -88,7 +88,7 @@ func scaleID(i int) ring.NodeID {
 
 func scaleAddr(i int) string { return fmt.Sprintf("10.%d.%d.1:7402", i>>8, i&0xff) }
 
-// founded is the document of a cluster of all nodes, with these epochs.
+// founded returns the encoded metadata of a cluster of all nodes, with the given epochs.
 func (s *scale) founded(epochs ...*ring.Epoch) []byte {
 	s.t.Helper()
 	doc := &pb.ClusterDocument{
@@ -179,7 +179,8 @@ func (m memberSource) Fetch(ctx context.Context, id ring.NodeID) error {
 	return err
 }
 
-// layouts are one of all nodes, and one in which the first has twice the weight.
+// layouts returns a layout of all nodes, and a successor in which the first node has twice the
+// weight.
 func (s *scale) layouts(partitions int) (now, next *ring.Layout) {
 	s.t.Helper()
 	in := ring.PlanInput{Partitions: partitions, Replicas: min(ring.MaxReplicas, len(s.nodes)), Version: 1}
@@ -196,7 +197,8 @@ func (s *scale) layouts(partitions int) (now, next *ring.Layout) {
 	return now, next
 }
 
-// TestAgreement has one of many nodes learn of a new layout, and waits until all have heard of it by gossip alone.
+// TestAgreement gives a new layout to one node of a large cluster, and waits until gossip alone has
+// propagated it to all nodes.
 func TestAgreement(t *testing.T) {
 	s := &scale{t: t, byID: make(map[ring.NodeID]*member), rand: rand.NewChaCha8([32]byte{1})}
 	for i := range *nodesFlag {
@@ -233,7 +235,7 @@ func TestAgreement(t *testing.T) {
 				}
 				n.m.Close()
 			}
-			time.Sleep(time.Minute) // for what memberlist leaves behind
+			time.Sleep(time.Minute) // let memberlist's remaining goroutines exit
 		}()
 		time.Sleep(settleTime)
 		for _, n := range s.nodes {
