@@ -15,8 +15,9 @@ func testAcceptor(t *testing.T, number uint64, last string, r Record) *Acceptor 
 	return a
 }
 
-// TestAcceptorTakesPartInOneInstance: earlier ones are over, for later ones it must learn first, and neither leaves
-// anything on disk.
+// TestAcceptorTakesPartInOneInstance checks that an acceptor votes only in its open instance.
+// Earlier instances are decided, and later ones require it to catch up first. Neither case writes a
+// record.
 func TestAcceptorTakesPartInOneInstance(t *testing.T) {
 	b := Ballot{1, testNode(1)}
 	for instance, want := range map[uint64]Reply{
@@ -44,7 +45,8 @@ func equalReplies(a, b Reply) bool {
 		a.AcceptedBallot == b.AcceptedBallot && a.OpenInstance == b.OpenInstance && bytes.Equal(a.Value, b.Value)
 }
 
-// TestAcceptorRejectsInvalidRequests: what no proposer sends is an error, and changes nothing.
+// TestAcceptorRejectsInvalidRequests checks that a request that no correct proposer would send
+// returns an error and changes no state.
 func TestAcceptorRejectsInvalidRequests(t *testing.T) {
 	accepted := Record{Instance: 4, Promised: Ballot{7, testNode(1)}, Accepted: Ballot{7, testNode(1)}, Value: []byte("v")}
 	for name, m := range map[string]request{
@@ -107,7 +109,8 @@ func TestAcceptorRepeats(t *testing.T) {
 	}
 }
 
-// TestRecordIsDiscardedAfterDecision: once it is decided, in memory and after a restart.
+// TestRecordIsDiscardedAfterDecision checks that an acceptor discards the record of a decided
+// instance, both in memory and after a restart.
 func TestRecordIsDiscardedAfterDecision(t *testing.T) {
 	old := Record{Instance: 4, Promised: Ballot{9, testNode(1)}, Accepted: Ballot{9, testNode(1)}, Value: []byte("v")}
 	a := testAcceptor(t, 4, "three", old)

@@ -6,7 +6,8 @@ import (
 	"testing"
 )
 
-// prune takes away what can change nothing any more, so that worlds which differ in nothing else are one.
+// prune removes the messages and votes that can no longer have an effect, so that equivalent states
+// compare equal.
 func (e *explorer) prune(w world) world {
 	kept := e.rules.PromiseDurable && e.rules.AcceptanceDurable && e.rules.PromiseKept && e.rules.PersistFirst
 	sent := w.sent
@@ -21,7 +22,7 @@ func (e *explorer) prune(w world) world {
 			}
 			return
 		}
-		// Promises only rise: what is refused, or was done, is so for ever.
+		// Promises only increase, so a request that was rejected or applied stays that way.
 		r := e.records.list[w.records[m.to]]
 		switch done := r.Promised.Compare(m.ballot); {
 		case !kept:
@@ -43,7 +44,7 @@ func (e *explorer) prune(w world) world {
 	return w
 }
 
-// idle says whether a reply would do nothing.
+// idle reports whether delivering a reply would have no effect.
 func (e *explorer) idle(w world, number int) bool {
 	m := e.messages.list[number]
 	if e.askers.list[w.proposers[m.who]].life != m.life {
@@ -53,7 +54,8 @@ func (e *explorer) idle(w world, number int) bool {
 	return r.asker == int(w.proposers[m.who]) && len(r.sends) == 0
 }
 
-// pruneVotes takes away the votes at ballots that too many acceptors have passed by for them ever to be chosen at.
+// pruneVotes removes the votes for ballots that can no longer reach a majority, because too many
+// acceptors have promised a higher ballot.
 func (e *explorer) pruneVotes(w world) set {
 	votes := w.votes
 	w.votes.each(func(i int) {
@@ -70,13 +72,13 @@ func (e *explorer) pruneVotes(w world) set {
 	return votes
 }
 
-// verdict is what a set of votes amounts to.
+// verdict is the outcome of a set of votes.
 type verdict struct {
-	chosen  *vote // at the lowest ballot
+	chosen  *vote // the value chosen at the lowest ballot, or nil
 	problem string
 }
 
-// choice counts votes, as they were cast, not as anybody tells.
+// choice determines the chosen value from the votes actually cast, regardless of any node's view.
 func (e *explorer) choice(votes set) verdict {
 	if known, ok := e.verdicts[votes]; ok {
 		return known
@@ -100,7 +102,8 @@ func (e *explorer) choice(votes set) verdict {
 	return all
 }
 
-// check holds a world against what consensus means.
+// check verifies the consensus invariants in a state. It returns a description of the violation, or
+// "".
 func (e *explorer) check(w world) string {
 	all := e.choice(w.votes)
 	if all.problem != "" {
@@ -120,7 +123,8 @@ func (e *explorer) check(w world) string {
 	return e.checkProgress(w, all.chosen)
 }
 
-// said is what a proposer would end with if it heard, twice, of all that was accepted at its ballot.
+// said returns the value that a proposer would report as chosen if it received every Accepted reply
+// for its ballot twice, or "" if there is none.
 func (e *explorer) said(w world, who int) string {
 	a := e.askers.list[w.proposers[who]]
 	if a.p.phase != phaseAccepting {
@@ -141,7 +145,8 @@ func (e *explorer) said(w world, who int) string {
 	return ""
 }
 
-// checkKept: a majority of disks still tells of the choice, and nobody has accepted another value since.
+// checkKept checks that the chosen value is still durable on a majority, and that no acceptor has
+// since accepted another value.
 func (e *explorer) checkKept(w world, chosen vote) string {
 	keep := 0
 	for i, number := range w.records {
@@ -159,8 +164,8 @@ func (e *explorer) checkKept(w world, chosen vote) string {
 	return ""
 }
 
-// checkProgress: whatever has happened, a proposer that is alone now and reaches a majority decides, on what was chosen
-// if anything was.
+// checkProgress checks liveness: an uncontended proposer that reaches a majority must decide. If a
+// value was already chosen, it must decide on that value.
 func (e *explorer) checkProgress(w world, chosen *vote) string {
 	outcomes, ok := e.finished[w.records]
 	if !ok {
@@ -181,7 +186,8 @@ func (e *explorer) checkProgress(w world, chosen *vote) string {
 	return ""
 }
 
-// finish has a new proposer at one node go on with the acceptors that are alive, until it ends; "-" if it does not.
+// finish runs a new proposer on one node against the acceptors in the bitmask alive. It returns the
+// chosen value, or "-" if the proposer does not finish.
 func (e *explorer) finish(w world, who, alive int) string {
 	var acceptors [acceptorCount]*Acceptor
 	for i, r := range w.records {
@@ -247,7 +253,8 @@ func TestExhaustive(t *testing.T) {
 	}
 }
 
-// TestExhaustiveWeakened takes the rules away one at a time.
+// TestExhaustiveWeakened disables one safety rule at a time, and checks that the search finds a
+// violation.
 func TestExhaustiveWeakened(t *testing.T) {
 	for _, name := range ruleNames() {
 		t.Run(name, func(t *testing.T) {

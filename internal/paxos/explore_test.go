@@ -7,26 +7,29 @@ import (
 	"testing"
 )
 
-// The explored world: three acceptors, proposers at the first two, each with so many ballots and lives, a value of its
-// own in each life. Messages are sets: what was sent once arrives at any time, any number of times, or never. A
-// reply goes to the life that asked. A proposer may crash, or begin a new attempt, between any two messages.
+// The model has three acceptors, and a proposer on each of the first two. A proposer has a bounded
+// number of ballots and incarnations (runs between crashes), and proposes a distinct value in each
+// incarnation. Messages form a set: once sent, a message can arrive at any time, any number of
+// times, or never. A reply goes only to the incarnation that sent the request. A proposer may crash
+// or start a new attempt between any two messages.
 //
-// An acceptor handles a request, syncs and replies in one step. A crash before the sync is the message lost; one after
-// it is the reply lost; a restart finds what was synced, and every record goes through its
-// encoding. Accepted replies either finish a proposer or have no effect, so explorer.said delivers
-// them to a copy of the proposer in each world, and the search continues without them.
+// An acceptor handles a request, syncs and replies in one step. A crash before the sync is
+// equivalent to a lost request, and a crash after it to a lost reply. A restart recovers the synced
+// record, and every record is encoded and decoded. Accepted replies either finish a proposer or
+// have no effect, so explorer.check delivers them to a copy of the proposer in each state, and the
+// search continues without them.
 
-// exploration bounds a walk.
+// exploration configures and bounds a state space search.
 type exploration struct {
 	rules    rules
-	counters uint64 // the highest that a proposer may begin an attempt at
-	lives    [2]int // of each proposer
-	plain    bool   // follow all that was ever sent, also what can't matter any more
+	counters uint64 // highest ballot counter that a proposer may use
+	lives    [2]int // number of incarnations of each proposer
+	plain    bool   // disables pruning of messages and votes that have no effect
 }
 
 const acceptorCount = 3
 
-// set holds numbers below 448.
+// set is a bit set of integers below 448.
 type set [7]uint64
 
 func (s *set) add(i int)     { s[i/64] |= 1 << (i % 64) }
@@ -41,7 +44,7 @@ func (s set) each(f func(i int)) {
 	}
 }
 
-// table gives equal things one number.
+// table interns values: equal keys get the same index.
 type table[T any] struct {
 	of   map[string]int
 	list []T
@@ -59,12 +62,12 @@ func (t *table[T]) number(key string, thing T) int {
 	return len(t.list) - 1
 }
 
-// world is one state, all in numbers of tables.
+// world is one state of the model. Its fields hold indexes into the explorer's tables.
 type world struct {
 	records   [acceptorCount]uint16 // on disk
 	proposers [2]uint16
 	sent      set // messages that may still matter
-	votes     set // whatever was accepted, synced or replied, ever
+	votes     set // every acceptance that was ever synced or acknowledged
 }
 
 // message is a request, or the reply to one.
@@ -72,16 +75,16 @@ type message struct {
 	request
 	reply     *Reply // nil in a request
 	from      int    // the acceptor that replied
-	who, life int    // the proposer that asked
+	who, life int    // the requesting proposer and its incarnation
 }
 
-// asker is a proposer in one of its lives.
+// asker is one incarnation of a proposer.
 type asker struct {
 	p         *Proposer
 	who, life int
 }
 
-// vote is an acceptance.
+// vote records that an acceptor accepted a value at a ballot.
 type vote struct {
 	acceptor int
 	ballot   Ballot
@@ -98,16 +101,16 @@ type explorer struct {
 	cast     []vote
 	asked    map[[3]int]answer // by acceptor, record and message
 	told     map[[2]int]reaction
-	born     map[[2]int]int // askers by who and life
+	born     map[[2]int]int // initial state by proposer and incarnation
 	finished map[[acceptorCount]uint16]string
 	seen     map[world]bool
 	verdicts map[set]verdict
 	path     []edge
 	problem  string
-	chosen   int // states in which a value is
+	chosen   int // number of states with a chosen value
 }
 
-// edge is how one world comes of another.
+// edge describes a state transition.
 type edge struct {
 	event           string
 	who, from, what int
@@ -126,7 +129,7 @@ func (e *explorer) tell(s edge) string {
 }
 
 type answer struct {
-	record, reply, vote int // vote is -1 if nothing was accepted, reply if there was an error
+	record, reply, vote int // vote is -1 if nothing was accepted; reply is -1 on error
 }
 
 type reaction struct {
@@ -165,7 +168,8 @@ func (e *explorer) numberAsker(a asker) int {
 	return e.askers.number(fmt.Sprintf("%d %d %v", a.who, a.life, *a.p), a)
 }
 
-// number numbers votes such that those of all acceptors for one value at one ballot are in a row.
+// number returns the index of a vote. The votes of all acceptors for one ballot and value have
+// consecutive indexes.
 func (e *explorer) number(acceptor int, b Ballot, value string) int {
 	for i := 0; i < len(e.cast); i += acceptorCount {
 		if v := &e.cast[i]; v.ballot == b && v.value == value {
@@ -186,7 +190,7 @@ func (e *explorer) numberMessage(m message) int {
 	return e.messages.number(key, m)
 }
 
-// visit walks through all that may happen from w on, until something is wrong.
+// visit searches the states reachable from w depth-first, and stops at the first violation.
 func (e *explorer) visit(w world) {
 	if !e.plain {
 		w = e.prune(w)
@@ -250,7 +254,8 @@ func (e *explorer) deliverRequest(w world, number int) {
 	e.step(next, edge{"gets", m.to, 0, number})
 }
 
-// ask has an acceptor with this record answer a request.
+// ask returns the result of delivering a request to an acceptor with the given record. It memoizes
+// the result.
 func (e *explorer) ask(to, record, number int) answer {
 	key := [3]int{to, record, number}
 	if a, ok := e.asked[key]; ok {
@@ -274,7 +279,7 @@ func (e *explorer) ask(to, record, number int) answer {
 	return a
 }
 
-// numberRecord syncs a record, and has it read again.
+// numberRecord encodes and decodes a record, as a sync and a restart would, and returns its index.
 func (e *explorer) numberRecord(r Record) int {
 	if r.Promised.IsZero() {
 		return 0
@@ -303,7 +308,7 @@ func (e *explorer) deliverReply(w world, number int) {
 	e.move(w, e.tellOnce(int(w.proposers[m.who]), number), edge{"hears", m.who, m.from, number})
 }
 
-// tellOnce has a proposer hear a reply, the first time.
+// tellOnce returns the result of delivering a reply to a proposer. It memoizes the result.
 func (e *explorer) tellOnce(asker, number int) reaction {
 	key := [2]int{asker, number}
 	r, ok := e.told[key]
@@ -322,7 +327,7 @@ func (a asker) clone() asker {
 	return a
 }
 
-// react is the proposer as it stands behind a step, and what the step sends.
+// react interns the proposer's state after step s, and the messages that s sends.
 func (e *explorer) react(a asker, s Step) reaction {
 	var r reaction
 	if s.Action == Prepare || s.Action == Accept {
@@ -346,7 +351,8 @@ func (e *explorer) move(w world, r reaction, s edge) {
 	e.step(w, s)
 }
 
-// restartProposer has it begin an attempt, and begin a life.
+// restartProposer explores two transitions: the proposer starts a new attempt, or it crashes and
+// restarts.
 func (e *explorer) restartProposer(w world, who int, a asker) {
 	if max(a.p.ballot.Counter, a.p.highestSeen.Counter) < e.counters && a.p.phase != phaseDone {
 		key := [2]int{int(w.proposers[who]), -1}
@@ -365,7 +371,8 @@ func (e *explorer) restartProposer(w world, who int, a asker) {
 	}
 }
 
-// restartAcceptor matters only where a rule has it forget something.
+// restartAcceptor explores an acceptor restart, which changes the state only if a durability rule
+// is disabled.
 func (e *explorer) restartAcceptor(w world, i, record int) {
 	if e.rules.PromiseDurable && e.rules.AcceptanceDurable {
 		return

@@ -15,7 +15,7 @@ func testProposer(t *testing.T, nodes int) *Proposer {
 	return p
 }
 
-// want holds a step against its short form: the action, whom it goes to, the ballot's counter, the value.
+// want compares a step with a summary of its action, recipients, ballot counter and value.
 func want(t *testing.T, s Step, form string) {
 	t.Helper()
 	to := ""
@@ -58,7 +58,8 @@ func TestProposerDecides(t *testing.T) {
 	want(t, p.Start(), waits)
 }
 
-// TestProposerFinishesAnothersRound: it is bound by the highest of what its promises name, and says that it lost.
+// TestProposerFinishesAnothersRound checks that a proposer adopts the value with the highest
+// accepted ballot among its promises, and reports that its own value was not chosen.
 func TestProposerFinishesAnothersRound(t *testing.T) {
 	p := testProposer(t, 5)
 	p.Start()
@@ -70,7 +71,8 @@ func TestProposerFinishesAnothersRound(t *testing.T) {
 	want(t, p.Handle(testNode(2), accepted(1)), `chosen to "" at 0: "high", own false`)
 }
 
-// TestProposerForgetsAnAttempt: what one attempt found at a minority does not bind the next, if that does not find it.
+// TestProposerForgetsAnAttempt checks that a value that one attempt found on a minority does not
+// bind the next attempt, unless that attempt finds it too.
 func TestProposerForgetsAnAttempt(t *testing.T) {
 	p := testProposer(t, 3)
 	p.Start()
@@ -81,7 +83,8 @@ func TestProposerForgetsAnAttempt(t *testing.T) {
 	want(t, p.Handle(testNode(2), promised(2, Ballot{}, "")), `accept to "012" at 2: "mine", own false`)
 }
 
-// TestProposerIsPreempted: it says by whom, once, counts what still comes, and then goes above.
+// TestProposerIsPreempted checks that a preempted proposer reports the competing ballot once, still
+// counts late replies, and then retries with a higher ballot.
 func TestProposerIsPreempted(t *testing.T) {
 	p := testProposer(t, 3)
 	p.Start()
@@ -101,7 +104,8 @@ func TestProposerIsPreempted(t *testing.T) {
 	want(t, p.Start(), `prepare to "0" at 7: "", own false`)
 }
 
-// TestProposerReservesItsBallot: counters that its node has used or promised are found out at home, with nobody asked.
+// TestProposerReservesItsBallot checks that a proposer skips the counters that its node has used or
+// promised by consulting only its local acceptor.
 func TestProposerReservesItsBallot(t *testing.T) {
 	p := testProposer(t, 3)
 	p.Start()

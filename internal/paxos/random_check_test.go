@@ -6,8 +6,9 @@ import (
 	"testing"
 )
 
-// do is a whole run: trouble, then calm, and then one proposer alone must decide, in the instance that it knows and at
-// once in the next, whatever trouble has left behind.
+// do runs one simulation: random steps with faults, and then a fault-free phase. Regardless of the
+// state that the faults left, a single proposer must then decide its open instance and the next
+// one.
 func (w *run) do() {
 	for range runSteps {
 		if w.step(); w.problem != "" {
@@ -26,7 +27,7 @@ func (w *run) do() {
 	for range 2 {
 		before := w.nodes[alone].known
 		for attempt := 0; w.nodes[alone].known == before && w.problem == ""; attempt++ {
-			if attempt == 3 { // one that is taught about, one that learns of ballots, and one to decide
+			if attempt == 3 { // one attempt each to catch up, to learn the ballots and to decide
 				w.fail("node %d is alone and does not decide instance %d", alone, before+1)
 			}
 			w.propose(alone)
@@ -40,7 +41,8 @@ func (w *run) do() {
 	}
 }
 
-// TestRandom: 100,000 steps and more. The counts show that the runs did what they are about.
+// TestRandom runs at least 100,000 random steps by default. Its counters confirm that the runs
+// covered every kind of event.
 func TestRandom(t *testing.T) {
 	t.Parallel()
 	var sum runStats
@@ -63,10 +65,11 @@ func TestRandom(t *testing.T) {
 	}
 }
 
-// rare are the rules that random runs break too seldom: they are left to TestExhaustiveWeakened.
+// rare lists the rules whose absence random runs rarely detect. TestExhaustiveWeakened covers them.
 var rare = []string{"PromiseDurable", "OwnBallotOnce", "SelfFirst"}
 
-// TestRandomWeakened takes the other rules away one at a time.
+// TestRandomWeakened disables each of the other rules, one at a time, and checks that some run
+// finds a violation.
 func TestRandomWeakened(t *testing.T) {
 	for _, name := range ruleNames() {
 		if slices.Contains(rare, name) {

@@ -9,42 +9,43 @@ import (
 
 var seedsFlag = flag.Uint64("seeds", enough, "how many random runs")
 
-// enough seeds come upon everything that TestRandom counts.
+// enough is a number of seeds that suffices to hit every event that TestRandom counts.
 const enough = 300
 
-// The random world: five nodes decide one instance after another, three of them propose. An acceptor handles requests
-// while earlier records wait for their sync, and a crash syncs some of those and loses the rest, with all replies that
-// waited. Messages are lost, doubled and come in any order; nodes fall behind and are taught.
+// In the randomized simulation, five nodes decide a sequence of instances, and three of them
+// propose. An acceptor handles requests while earlier records await their sync. A crash syncs some
+// of those records, and loses the others and all pending replies. Messages are lost, duplicated and
+// reordered. Nodes fall behind, and catch up when they receive a decision.
 
 const (
 	runNodes     = 5
 	runProposers = 3
 	runSteps     = 2000
-	runMessages  = 200 // on their way: beyond that none comes twice
+	runMessages  = 200 // messages in flight above which none is duplicated
 )
 
 type runNode struct {
 	a      *Acceptor
 	p      *Proposer // nil if none runs
 	disk   []byte    // the record; nil if none was synced
-	known  uint64    // on disk: the last instance that it knows to be decided,
-	last   string    // and how
+	known  uint64    // the last instance known to be decided; durable
+	last   string    // the value chosen in that instance; durable
 	queued []pending
 }
 
-// pending is a record on its way to disk, with the reply that waits for it.
+// pending is an unsynced record, with the reply to send after its sync.
 type pending struct {
 	record *Record
 	m      runMessage
 }
 
-// runMessage is a request, a reply, or a lesson.
+// runMessage is a request, a reply, or the announcement of a decision.
 type runMessage struct {
 	request
 	reply  *Reply
 	from   int
-	p      *Proposer // who asked: a reply goes to nobody else
-	lesson bool      // the instance was decided, with this value
+	p      *Proposer // the requester, which alone receives the reply
+	lesson bool      // announces that the instance was decided with this value
 }
 
 // run is one random run.
@@ -55,7 +56,7 @@ type run struct {
 	odds     odds
 	nodes    [runNodes]runNode
 	messages []runMessage
-	votes    map[string]int // how many have accepted a value at a ballot
+	votes    map[string]int // acceptances by instance, ballot and value
 	voted    map[string]bool
 	chosen   map[uint64]runChoice
 	values   int
@@ -63,11 +64,11 @@ type run struct {
 	problem  string
 }
 
-// odds are drawn for each run, so that runs differ in what goes wrong most.
+// odds holds event probabilities. They are randomized per run, so that different faults dominate.
 type odds struct {
-	crash, teach, propose, sync int // of 1000 steps; in the others a message is delivered
-	lost, again                 int // of 100 messages
-	deaf                        int // the node that is taught nothing, if there is such a node
+	crash, teach, propose, sync int // per 1000 steps; the other steps deliver a message
+	lost, again                 int // losses and duplicates per 100 messages
+	deaf                        int // the node, if any, that misses all decision announcements
 }
 
 func randomOdds(rng *rand.Rand) odds {
@@ -104,7 +105,7 @@ func (w *run) fail(format string, args ...any) {
 	}
 }
 
-// start is a node's start from disk.
+// start starts node i from its durable state.
 func (w *run) start(i int) {
 	n := &w.nodes[i]
 	var record Record
@@ -131,7 +132,7 @@ func (w *run) crash(i int) {
 	w.start(i)
 }
 
-// sync brings the first record that waits to disk, and lets its reply leave.
+// sync makes the oldest unsynced record durable, and sends its reply if reply is set.
 func (w *run) sync(i int, reply bool) {
 	n := &w.nodes[i]
 	first := n.queued[0]
@@ -145,7 +146,7 @@ func (w *run) sync(i int, reply bool) {
 	}
 }
 
-// vote takes down an acceptance.
+// vote records an acceptance, and checks it against the chosen value.
 func (w *run) vote(i int, m runMessage) {
 	cast := fmt.Sprint(m.instance, m.ballot, m.value)
 	if by := fmt.Sprint(i, cast); w.voted[by] {
@@ -163,7 +164,7 @@ func (w *run) vote(i int, m runMessage) {
 	}
 }
 
-// claim is somebody's word that a value was chosen.
+// claim checks that a value reported as chosen really was chosen.
 func (w *run) claim(who string, instance uint64, value string) {
 	if c, ok := w.chosen[instance]; !ok || c.value != value {
 		w.fail("instance %d: %s says %q was chosen, it was %+v", instance, who, value, c)
@@ -185,7 +186,7 @@ func (w *run) ask(m runMessage) {
 	n := &w.nodes[m.to]
 	reply, record, err := w.rules.ask(n.a, m.request)
 	if err != nil {
-		return // told of in tests of their own; here only weakened rules come to it
+		return // only disabled rules cause errors here; other tests cover them
 	}
 	m.reply, m.from = &reply, m.to
 	switch reply.Kind {
@@ -217,7 +218,7 @@ func (w *run) hear(m runMessage) {
 	}
 }
 
-// act does what a proposer asks for.
+// act executes a step of node i's proposer.
 func (w *run) act(i int, s Step) {
 	n := &w.nodes[i]
 	switch s.Action {
@@ -250,7 +251,7 @@ func (w *run) act(i int, s Step) {
 	}
 }
 
-// teach sends a node what another knows.
+// teach sends one node's latest decision to another node.
 func (w *run) teach(from, to int) {
 	if n := &w.nodes[from]; n.known > 0 {
 		w.messages = append(w.messages, runMessage{lesson: true, request: request{to: to, instance: n.known, value: n.last}})
@@ -269,7 +270,7 @@ func (w *run) learn(i int, instance uint64, value string) {
 	}
 }
 
-// propose has a node begin an attempt, with a new proposer if it has none.
+// propose starts an attempt on node i, and creates a proposer if the node has none.
 func (w *run) propose(i int) {
 	n := &w.nodes[i]
 	if n.p == nil {
@@ -313,7 +314,7 @@ func (w *run) step() {
 	}
 }
 
-// calm delivers everything there is and syncs everything that waits, in order.
+// calm delivers all messages and syncs all records in order, until none is left.
 func (w *run) calm() {
 	for busy := true; busy && w.problem == ""; {
 		busy = len(w.messages) > 0

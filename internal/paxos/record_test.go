@@ -20,7 +20,8 @@ func testRecords() []Record {
 	}
 }
 
-// TestRecordEncodingIsFixed: acceptors read these bytes after an upgrade. A change here needs a new format number.
+// TestRecordEncodingIsFixed pins the encoding, which acceptors read after an upgrade. A change
+// requires a new format number.
 func TestRecordEncodingIsFixed(t *testing.T) {
 	const id = "000000000000000000000000000000"
 	want := "01" + "8001" + "ac02" + "03" + id + "01" + "01" + id + "01" + "76"
@@ -75,15 +76,15 @@ func TestDecodeRecordRejectsInvalidFields(t *testing.T) {
 		good:                                               -1,
 		"02" + good[2:]:                                    0,  // newer format
 		"0100" + good[4:]:                                  1,  // instance 0
-		"018700" + good[4:]:                                1,  // long number
-		"0107" + "00" + "00":                               2,  // nothing promised
-		"0107" + "02" + none + "00":                        3,  // promised to nobody
+		"018700" + good[4:]:                                1,  // overlong varint
+		"0107" + "00" + "00":                               2,  // no promised ballot
+		"0107" + "02" + none + "00":                        3,  // promised ballot has no node
 		"0107" + "02" + id + "03" + id + "0176":            19, // accepted above the promise
-		"0107" + "02" + id + "01" + none + "0176":          20, // accepted from nobody
-		"0107" + "02" + id + "01" + id + "00":              36, // accepted nothing
+		"0107" + "02" + id + "01" + none + "0176":          20, // accepted ballot has no node
+		"0107" + "02" + id + "01" + id + "00":              36, // empty accepted value
 		"0107" + "02" + id + "01" + id + "81808006" + "76": 36, // more than 12 MiB
 		"0107" + "818080808080808040" + id + "00":          2,  // counter beyond 2^62
-		good + "00":                                        38, // more behind
+		good + "00":                                        38, // trailing bytes
 	} {
 		b, err := hex.DecodeString(text)
 		if err != nil {

@@ -7,20 +7,20 @@ import (
 	"github.com/starling-db/starling/ring"
 )
 
-// rules are what safety rests on. The product has them all and no switches: where a rule is taken away, what stands
-// between acceptors and proposers in these tests undoes what the product does for it.
+// rules lists the safety rules of Paxos. The production code always enforces all of them. To
+// disable one, the test harness between acceptors and proposers undoes its effect.
 type rules struct {
-	PersistFirst      bool // a reply leaves when its record is on disk
-	PromiseDurable    bool // a restarted acceptor knows its promise
-	AcceptanceDurable bool // and what it has accepted
+	PersistFirst      bool // a reply is sent only after its record is durable
+	PromiseDurable    bool // a promise survives a restart
+	AcceptanceDurable bool // an accepted value survives a restart
 	PromiseKept       bool // nothing is accepted below the promise
-	AdoptAccepted     bool // a proposer is bound by what its promises name
-	AdoptHighest      bool // namely by what was accepted at the highest ballot
-	CountOnce         bool // an acceptor that is heard twice counts once
-	FullMajority      bool // half is not enough
+	AdoptAccepted     bool // a proposer adopts an accepted value reported in its promises
+	AdoptHighest      bool // the adopted value is the one with the highest ballot
+	CountOnce         bool // duplicate replies from an acceptor count once
+	FullMajority      bool // a quorum is more than half of the acceptors
 	NodeInBallot      bool // ballots of different proposers differ
 	OwnBallotOnce     bool // an acceptor promises a ballot of its own node once
-	SelfFirst         bool // nobody hears of a ballot before the proposer's own acceptor has it on disk
+	SelfFirst         bool // a ballot is durable on the local acceptor before it is sent to others
 }
 
 func allRules() rules {
@@ -66,7 +66,7 @@ func (r rules) start(p *Proposer) Step {
 	return s
 }
 
-// sent is a ballot as acceptors see it.
+// sent returns b as acceptors receive it.
 func (r rules) sent(p *Proposer, b Ballot) Ballot {
 	if !r.NodeInBallot {
 		b.Node = p.instance.acceptors[len(p.instance.acceptors)-1]
@@ -74,12 +74,12 @@ func (r rules) sent(p *Proposer, b Ballot) Ballot {
 	return b
 }
 
-// request is what a step has a proposer send to the acceptor at this place.
+// request returns the request that step s sends to the acceptor with index to.
 func (r rules) request(p *Proposer, s Step, to int) request {
 	return request{do: s.Action, instance: p.instance.number, ballot: r.sent(p, s.Ballot), value: string(s.Value), to: to}
 }
 
-// ask hands a request to an acceptor.
+// ask delivers a request to an acceptor.
 func (r rules) ask(a *Acceptor, m request) (Reply, *Record, error) {
 	promised := a.record.Promised
 	if m.do == Prepare {
@@ -101,7 +101,7 @@ func (r rules) ask(a *Acceptor, m request) (Reply, *Record, error) {
 	return reply, record, err
 }
 
-// tell hands a reply to a proposer.
+// tell delivers a reply to a proposer.
 func (r rules) tell(p *Proposer, from ring.NodeID, reply Reply) Step {
 	if !r.NodeInBallot && reply.Kind != Rejected {
 		reply.Ballot.Node = p.self
@@ -123,7 +123,8 @@ func (r rules) tell(p *Proposer, from ring.NodeID, reply Reply) Step {
 			}
 		}
 	}
-	// An attempt that goes on at once, after its own acceptor has refused a counter.
+	// The proposer retries immediately if its local acceptor rejects a counter. The disabled rules
+	// must apply to that attempt too.
 	if before := p.ballot; !r.FullMajority || !r.SelfFirst {
 		if s := p.Handle(from, reply); p.phase != phaseLocalPrepare || p.ballot == before {
 			return s
@@ -134,7 +135,7 @@ func (r rules) tell(p *Proposer, from ring.NodeID, reply Reply) Step {
 	return p.Handle(from, reply)
 }
 
-// restarted is what an acceptor finds on its disk.
+// restarted returns the record that an acceptor recovers after a restart.
 func (r rules) restarted(disk Record) Record {
 	if !r.PromiseDurable {
 		disk.Promised = disk.Accepted
@@ -148,10 +149,10 @@ func (r rules) restarted(disk Record) Record {
 	return disk
 }
 
-// testNode is the id of node i, from 0 on.
+// testNode returns the ID of node i, counting from 0.
 func testNode(i int) ring.NodeID { return ring.NodeID{byte(i + 1)} }
 
-// testInstance has the first n nodes for acceptors.
+// testInstance returns an instance whose acceptors are the first n nodes.
 func testInstance(t testing.TB, number uint64, n int) Instance {
 	t.Helper()
 	var acceptors []ring.NodeID
