@@ -6,26 +6,26 @@ import (
 	"testing"
 )
 
-// window is how long after it was drawn a request id may still take effect.
+// window is how long a request ID can take effect after it was generated.
 const window = 40
 
 // link is a value of the item, linked to the value that it was derived from. Evaluators follow the
 // chain back to a link made from an empty register, where request IDs were lost. The history
 // checker follows it further.
 type link struct {
-	n       int // links before it
+	n       int // number of preceding links
 	parent  *link
 	first   bool
-	write   int // that its content is of
+	write   int // ID of the write that produced the content
 	at      int
 	request int
-	refused bool // it is here only to note that its request was refused
+	refused bool // the link only records that its request was refused
 	present bool // false: a tombstone
 }
 
 func (l *link) there() bool { return l != nil && l.present }
 
-// find looks for the link that a request has left.
+// find returns the link that the request created, or nil.
 func (l *link) find(request int) *link {
 	for ; l != nil; l = l.parent {
 		if l.request == request {
@@ -43,17 +43,17 @@ type condition int
 const (
 	always condition = iota
 	ifAbsent
-	ifPresent // and delete it
+	ifPresent // deletes the item if it is present
 	ifWrite
 	reads
 )
 
-// call is a client's: it asks, and may ask again with the same request id when it has waited for long.
+// call is a client operation. After a timeout, the client may retry it with the same request ID.
 type call struct {
 	id, born int
 	cond     condition
-	expected int // with ifWrite
-	since    int // links that somebody had been told of when it began
+	expected int // the write ID that ifWrite expects
+	since    int // position of the latest link observed before the call began
 	asks     *attempt
 	tries    int
 	done     bool
@@ -64,15 +64,15 @@ type call struct {
 // after it was refused.
 type history struct {
 	calls    []*call
-	told     *link // the latest
-	gone     *link // the latest that was purged: what is made upon nothing follows it
+	told     *link // the latest link that a client has observed
+	gone     *link // the latest purged link; the parent of writes to an empty register
 	counted  map[int]bool
 	rejected map[int]bool
 	answers  int
 	wrong    string
 }
 
-// judge is what a coordinator makes of a call.
+// judge returns the Evaluator that a coordinator uses for c.
 func (w *world) judge(c *call) Evaluator[*link] {
 	return func(base *link, nothing, again bool) (Decision, *link) {
 		parent := base
@@ -100,7 +100,8 @@ func (w *world) judge(c *call) Evaluator[*link] {
 	}
 }
 
-// send has a node coordinate a call: an owner that has no other change of the item at hand.
+// send starts c on a coordinator. It does nothing unless that node is a voting owner and, if c is a
+// write, has no other write to the item in flight.
 func (w *world) send(c *call, at int) {
 	o := w.owners[at]
 	if o.blind || !slices.Contains(w.members(o.mem.epoch), at) || c.cond != reads && o.busy != nil {
@@ -121,7 +122,7 @@ func (w *world) send(c *call, at int) {
 func (w *world) tell(a *attempt, s Step[*link]) {
 	c := a.call
 	if c.done || a != c.asks {
-		return // nobody listens
+		return // the client no longer waits for this attempt
 	}
 	c.done = true
 	w.answers++
@@ -146,7 +147,7 @@ func (w *world) tell(a *attempt, s Step[*link]) {
 	}
 }
 
-// seen puts a value on the line.
+// seen records that a client observed l, and checks that l is consistent with the linear order.
 func (w *world) seen(l *link) {
 	if l.n <= w.told.n {
 		at := w.told
@@ -176,14 +177,14 @@ func (w *world) seen(l *link) {
 	w.told = l
 }
 
-// trouble is what befalls nodes.
+// trouble is a category of fault or background activity.
 type trouble int
 
 const (
-	late    trouble = iota // messages are lost, coordinators lose patience, repair runs
-	crashes                //
+	late    trouble = iota // message loss, coordinator timeouts and repair
+	crashes                // process restarts
 	moves
-	upkeep // rounds, purging, disks that are lost
+	upkeep // watermark rounds, purges and disk loss
 )
 
 func (w *world) step(mood trouble) {
@@ -194,7 +195,7 @@ func (w *world) step(mood trouble) {
 	switch p := w.IntN(100); {
 	case p < 42 && len(w.requests) > 0:
 		r := draw(w, &w.requests)
-		if w.IntN(20) == 0 { // it comes once more
+		if w.IntN(20) == 0 { // duplicate the request
 			w.requests = append(w.requests, r)
 		}
 		w.admit(r)
@@ -221,7 +222,7 @@ func (w *world) step(mood trouble) {
 	}
 }
 
-// draw removes any one of some messages.
+// draw removes and returns a random element.
 func draw[T any](w *world, from *[]T) T {
 	i, last := w.IntN(len(*from)), len(*from)-1
 	t := (*from)[i]
@@ -259,7 +260,7 @@ func (w *world) befall(what trouble, i int) {
 	}
 }
 
-// repair has one owner send another what it has.
+// repair sends one owner's state to another owner.
 func (w *world) repair(from, to int) {
 	s, o := w.owners[from], w.owners[to]
 	if s.blind || o.blind || !slices.Contains(w.members(s.mem.epoch), from) {
@@ -271,7 +272,7 @@ func (w *world) repair(from, to int) {
 	}
 }
 
-// client begins a call, or repeats one.
+// client starts a new call or retries a pending one.
 func (w *world) client(i int) {
 	w.calls = slices.DeleteFunc(w.calls, func(c *call) bool { return c.done || w.time > c.born+2*window })
 	if len(w.calls) > 0 && w.IntN(2) == 0 {
@@ -287,7 +288,8 @@ func (w *world) client(i int) {
 	}
 }
 
-// keepUp is a round, a purge, or a disk that is lost or rebuilt: all on a ring that is quiet.
+// keepUp runs a watermark round, purges, loses a disk or rebuilds one. It does nothing during a
+// rebalance.
 func (w *world) keepUp(i int) {
 	e := len(w.epochs) - 1
 	members := w.members(e)
@@ -316,10 +318,10 @@ var (
 	first = flag.Uint64("first", 0, "the first of them")
 )
 
-// play runs one world, and says what went wrong.
+// play runs one simulation. It returns the violation, if any, and the number of client responses.
 func play(seed uint64, broken flaw) (wrong string, answers int) {
 	w := newWorld(seed, broken)
-	mood := trouble(w.IntN(4)) // half of a world's trouble is of one kind
+	mood := trouble(w.IntN(4)) // at least half of a run's faults are of this kind
 	for range 2500 {
 		if w.step(mood); w.wrong != "" {
 			break
@@ -343,7 +345,7 @@ func TestLinearizableHistory(t *testing.T) {
 	}
 }
 
-// TestRulesMatter breaks one rule after the other. Then something must go wrong.
+// TestRulesMatter plants one bug at a time, and checks that the simulation detects it.
 func TestRulesMatter(t *testing.T) {
 	for _, broken := range []flaw{answersBeforeSync, acceptPromisesNothing, repairVotes, moveByNewOwners, refusalsNotNoted} {
 		t.Run(string(broken), func(t *testing.T) {

@@ -6,7 +6,8 @@ import (
 	"github.com/starling-db/starling/causal"
 )
 
-// holding is the answer of an owner that has accepted value at a ballot; at ballot 0 it has nothing.
+// holding returns the answer of an owner that has accepted value at the given ballot. Ballot 0
+// means an empty register.
 func holding(value string, ballot uint64, floor, purgeLevel causal.HLC) Answer[string] {
 	a := Answer[string]{Granted: true, LowWatermark: floor, GCThreshold: purgeLevel}
 	if ballot > 0 {

@@ -9,7 +9,7 @@ import (
 // are replaced, the messages between them, and the glue around Register, Change and Read.
 // history_test.go has the clients and the checker.
 
-// flaw is a rule that the world breaks, so that the tests can show that they notice.
+// flaw is a planted bug, which shows that the checker detects violations.
 type flaw string
 
 const (
@@ -21,7 +21,7 @@ const (
 	refusalsNotNoted      flaw = "a refusal is not noted when the call is repeated"
 )
 
-// copies is what an owner has of the item.
+// copies is an owner's state for the item.
 type copies struct {
 	Register[*link]
 	attested uint64
@@ -30,13 +30,13 @@ type copies struct {
 
 type owner struct {
 	mem, disk copies
-	queue     []request // let in, and not done yet
-	held      []reply   // done, and not on disk yet
+	queue     []request // admitted but not yet executed
+	held      []reply   // executed but not yet synced
 	actor     uint64
-	clock     uint64 // the highest number drawn or heard of
-	blind     bool   // it has lost its disk, and has no vote
+	clock     uint64 // highest ballot number generated or observed
+	blind     bool   // lost its disk, and is excluded from quorums
 	lead      *PreparedBallot[*link]
-	busy      *attempt // its change of the item
+	busy      *attempt // the in-flight write that it coordinates
 
 	floor, purge int
 	sources      map[int]bool
@@ -57,11 +57,11 @@ type reply struct {
 	stale               bool
 }
 
-// attempt is a coordinator at work on a call.
+// attempt is a coordinator's state for one call.
 type attempt struct {
 	call         *call
 	at           int
-	change       *Change[*link] // or
+	change       *Change[*link] // exactly one of change and read is set
 	read         *Read[*link]
 	epoch, round int
 	starts       int
@@ -78,7 +78,7 @@ type world struct {
 	requests []request
 	replies  []reply
 	time     int
-	ids      int // of requests, rounds, actors, writes
+	ids      int // last ID assigned to a request, round, actor or write
 	history
 }
 
@@ -99,7 +99,7 @@ func newWorld(seed uint64, broken flaw) *world {
 
 func (w *world) draw() int { w.ids++; return w.ids }
 
-// start begins a try of an attempt.
+// start starts or restarts the protocol for an attempt.
 func (w *world) start(a *attempt) {
 	o := w.owners[a.at]
 	a.epoch, a.round = o.mem.epoch, w.draw()
@@ -115,12 +115,12 @@ func (w *world) start(a *attempt) {
 	lead := o.lead
 	o.lead = nil
 	w.do(a, a.change.Begin(uint64(a.epoch), quorum, lead, func() Ballot {
-		o.clock = max(o.clock+1, uint64(w.time+8*a.at)) // clocks differ
+		o.clock = max(o.clock+1, uint64(w.time+8*a.at)) // simulated clock skew
 		return Ballot{Number: o.clock, Actor: o.actor}
 	}))
 }
 
-// do does what a change or a read says.
+// do executes a step returned by a Change or a Read.
 func (w *world) do(a *attempt, s Step[*link]) {
 	o := w.owners[a.at]
 	switch {
@@ -167,7 +167,7 @@ func (w *world) admit(r request) {
 	o.queue = append(o.queue, r)
 }
 
-// work does what was let in. The answers wait for the disk.
+// work executes the admitted requests of owner i. Their replies are held until the next sync.
 func (w *world) work(i int) {
 	o := w.owners[i]
 	for _, r := range o.queue {
@@ -191,7 +191,8 @@ func (w *world) work(i int) {
 	}
 }
 
-// sync ends an fsync. What was done at an epoch that is over by then does not count.
+// sync completes an fsync and releases the held replies. Replies from a superseded epoch are marked
+// stale, and do not count.
 func (w *world) sync(i int) {
 	w.owners[i].disk = w.owners[i].mem
 	w.release(w.owners[i])
@@ -206,7 +207,7 @@ func (w *world) release(o *owner) {
 	o.held = nil
 }
 
-// receive takes in an answer.
+// receive delivers a reply to its coordinator.
 func (w *world) receive(r reply) {
 	a := r.to
 	if a.ended || r.round != a.round {
@@ -225,7 +226,7 @@ func (w *world) receive(r reply) {
 	}
 }
 
-// impatience is what a coordinator does whose answers don't come.
+// impatience simulates a coordinator that times out waiting for replies.
 func (w *world) impatience(a *attempt) {
 	switch {
 	case a.ended:
@@ -238,7 +239,7 @@ func (w *world) impatience(a *attempt) {
 	}
 }
 
-// mend has an owner learn from another one what it lacks.
+// mend repairs one replica from another.
 func (w *world) mend(to *copies, from copies) {
 	if to.Accepted.IsZero() && from.Accepted.IsZero() {
 		return
@@ -248,10 +249,10 @@ func (w *world) mend(to *copies, from copies) {
 	}
 }
 
-// crash restarts a process with what was on its disk.
+// crash restarts an owner from its durable state.
 func (w *world) crash(i int) {
 	o := w.owners[i]
-	o.disk.epoch = o.mem.epoch // learnt durably
+	o.disk.epoch = o.mem.epoch // epochs are always durable
 	o.mem, o.queue, o.held, o.lead, o.busy = o.disk, nil, nil, nil, nil
 	o.actor = uint64(w.draw())
 	for _, c := range w.calls {
@@ -261,7 +262,7 @@ func (w *world) crash(i int) {
 	}
 }
 
-// loseDisk puts an empty disk into a node. It has no vote until it is rebuilt.
+// loseDisk wipes a node's disk. The node is excluded from quorums until it is rebuilt.
 func (w *world) loseDisk(i int) {
 	w.crash(i)
 	o := w.owners[i]
@@ -269,7 +270,7 @@ func (w *world) loseDisk(i int) {
 	o.disk, o.blind, o.floor, o.purge = o.mem, true, 0, 0
 }
 
-// rebuild compares a node with all other owners. The node has lost its promises, so it uses the
+// rebuild repairs a node from all other owners. The node has lost its promises, so it uses the
 // clocks of all owners to reject every ballot that may have been generated earlier.
 func (w *world) rebuild(i int) {
 	o := w.owners[i]
@@ -285,7 +286,8 @@ func (w *world) rebuild(i int) {
 	w.sync(i)
 }
 
-// round is a round of the watermark on a quiet ring: all owners attest, are made alike, and raise their floors.
+// round runs a watermark round while no rebalance is in progress: all owners close a timestamp,
+// repair each other, and advance their low watermarks.
 func (w *world) round(members []int) {
 	through, lowest := w.time-4, w.time
 	for _, i := range members {
@@ -304,7 +306,7 @@ func (w *world) round(members []int) {
 	}
 }
 
-// forget drops a tombstone, or a bare promise, that is old enough.
+// forget purges a tombstone, or a promise without a value, once it is old enough.
 func (w *world) forget(i int) {
 	o := w.owners[i]
 	r := &o.mem.Register
@@ -325,7 +327,7 @@ func (w *world) forget(i int) {
 // Origins are the epochs that introduced these owners.
 type epoch struct{ base, next, origin, nextOrigin int }
 
-// members are the owners of both layouts.
+// members returns the owners in epoch e, from both layouts during a rebalance.
 func (w *world) members(e int) []int {
 	at := w.epochs[e]
 	all := slices.Clone(w.layouts[at.base])
@@ -339,7 +341,8 @@ func (w *world) members(e int) []int {
 	return all
 }
 
-// learn brings a node to a later epoch, durably. If it was no owner in between it has dropped what it had.
+// learn durably advances node i to epoch e. The node drops its data if it is not an owner in one of
+// the epochs on the way.
 func (w *world) learn(i, e int) {
 	o := w.owners[i]
 	for o.mem.epoch < e {
@@ -353,7 +356,7 @@ func (w *world) learn(i, e int) {
 	o.disk.epoch = o.mem.epoch
 }
 
-// quorum is a majority of each layout.
+// quorum returns a QuorumFunc that requires a majority in each layout of epoch e.
 func (w *world) quorum(e int) QuorumFunc {
 	at := w.epochs[e]
 	sides := []int{at.base}
@@ -378,7 +381,7 @@ func (w *world) quorum(e int) QuorumFunc {
 
 func (w *world) majority() int { return w.replicas/2 + 1 }
 
-// pull has an owner read one more source.
+// pull streams the item to owner i from one more source.
 func (w *world) pull(i, from int) {
 	o, s := w.owners[i], w.owners[from]
 	at := w.epochs[o.mem.epoch]
@@ -397,7 +400,7 @@ func (w *world) pull(i, from int) {
 	}
 }
 
-// move decides the next epoch if that may be.
+// move begins, commits or aborts a rebalance, if the preconditions hold.
 func (w *world) move() {
 	e := len(w.epochs) - 1
 	at := w.epochs[e]
@@ -421,7 +424,7 @@ func (w *world) move() {
 	switch {
 	case fenced >= w.replicas-w.majority()+1 && complete >= w.majority():
 		w.epochs = append(w.epochs, epoch{at.next, -1, at.nextOrigin, -1})
-	case w.IntN(40) == 0: // given up
+	case w.IntN(40) == 0: // abort the rebalance
 		w.epochs = append(w.epochs, epoch{at.base, -1, at.origin, -1})
 	}
 }
