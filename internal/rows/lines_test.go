@@ -43,7 +43,7 @@ func FuzzLines(f *testing.F) {
 	})
 }
 
-// Lines that are longer than the reader's buffer are put together.
+// Lines longer than the reader's buffer are reassembled.
 func TestLongLines(t *testing.T) {
 	long := strings.Repeat("x", 3<<20)
 	l := newLineReader(bufio.NewReader(strings.NewReader(long+"\nshort")), 7, 100)

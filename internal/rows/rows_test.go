@@ -58,7 +58,7 @@ func wide(t *testing.T, order unicode.Endianness, mark unicode.BOMPolicy, s stri
 	return out
 }
 
-// A table is the same however it was saved.
+// A table yields the same rows regardless of its encoding and compression.
 func TestEncodingsAndCompression(t *testing.T) {
 	const table = "id,name\n1,Zoë\n2,\"a \"\"b\"\", c\"\n"
 	want := []string{`{"id":"1","name":"Zoë"}`, `{"id":"2","name":"a \"b\", c"}`}
@@ -206,7 +206,7 @@ func FuzzOpen(f *testing.F) {
 func TestRowsFromAnOpenPipe(t *testing.T) {
 	for _, first := range []string{"{\"a\": 1}\n", "a,b\n1,2\n"} {
 		in, out := io.Pipe()
-		go func() { _, _ = io.WriteString(out, first) }() // and no end
+		go func() { _, _ = io.WriteString(out, first) }() // the pipe stays open
 		r, err := Open(in, Options{})
 		if err != nil {
 			t.Fatal(err)

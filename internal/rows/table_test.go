@@ -134,7 +134,7 @@ func TestTextIsPreserved(t *testing.T) {
 // asUTF16 encodes ASCII as big-endian UTF-16.
 func asUTF16(ascii string) string { return "\x00" + strings.Join(strings.Split(ascii, ""), "\x00") }
 
-// A guess that was made on the start of a file must not merge rows far behind it.
+// A quoting style detected from the start of a file must not silently merge rows later in the file.
 func TestGuessedQuotingStopsAtMergedRows(t *testing.T) {
 	filler := strings.Repeat("2\t"+strings.Repeat("x", 1<<10)+"\n", detectionBytes>>10)
 	file := "id\tname\n1\t\"a\"\n" + filler + "3\t\"open\n4\t12\"\n"
@@ -179,7 +179,7 @@ func TestTablesRoundTrip(t *testing.T) {
 			want) || messages != "" {
 			t.Fatalf("%q with --quotes %s: got %q, %s", &file, quotes, got, messages)
 		}
-		// Plain text that has the exact form of an escaped field cannot be told from one.
+		// Plain text that has the exact form of an escaped field is indistinguishable from one.
 		if plain && strings.Contains(file.String(), `""`) {
 			continue
 		}
