@@ -18,7 +18,8 @@ import (
 	"github.com/starling-db/starling/storage"
 )
 
-// What layers below say reaches clients with a documented reason, also over another node.
+// Errors from lower layers reach clients with a documented reason, even if another node forwards
+// them.
 func TestFaults(t *testing.T) {
 	for _, test := range []struct {
 		err    error
@@ -51,7 +52,7 @@ func TestFaults(t *testing.T) {
 	}
 }
 
-// Who used a wrong context reads what a right one is, and nothing about packages.
+// The error for an invalid context explains how to get a valid one, and mentions no package names.
 func TestInvalidContextFault(t *testing.T) {
 	const want = "invalid context: damaged; use a causal context that was returned for this item"
 	if got := From(&causal.ContextError{Problem: "damaged"}).Message; got != want {
@@ -59,7 +60,7 @@ func TestInvalidContextFault(t *testing.T) {
 	}
 }
 
-// A client learns which replicas failed, and why, also when it asked another node.
+// A client learns which replicas failed and why, even if its request was forwarded.
 func TestFailuresOfReplicas(t *testing.T) {
 	err := &coordinator.QuorumError{Kind: coordinator.ErrOutcomeUnknown,
 		Count: quorum.Count{Required: 2, Received: 1}, Causes: []coordinator.NodeFailure{
@@ -71,7 +72,7 @@ func TestFailuresOfReplicas(t *testing.T) {
 	}
 }
 
-// People read the names of replicas, programs their ids.
+// The message identifies replicas by name, for people. The metadata uses their IDs, for programs.
 func TestFailuresByName(t *testing.T) {
 	id := ring.NodeID{1, 15: 2}
 	f := From(&coordinator.QuorumError{Op: "put", Kind: coordinator.ErrOutcomeUnknown,
@@ -104,8 +105,8 @@ func TestForwardFailure(t *testing.T) {
 		{refusal("OVERLOADED", codes.ResourceExhausted), true, false},
 		{refusal("NOT_READY", codes.Unavailable), true, false},
 		{refusal("DISK_FULL", codes.Unavailable), true, false},
-		{refusal("CLOCK_OFFSET", codes.OK), true, false},                  // the peer's transport: our clocks differ
-		{refusal("CLOCK_OFFSET", codes.FailedPrecondition), false, false}, // its coordinator: the client's clock is off
+		{refusal("CLOCK_OFFSET", codes.OK), true, false},                  // from the transport: skew between nodes
+		{refusal("CLOCK_OFFSET", codes.FailedPrecondition), false, false}, // from the coordinator: client clock skew
 		{refusal("OUTCOME_UNKNOWN", codes.OK), true, true},
 		{refusal("INTERNAL", codes.Internal), true, true},
 		{refusal("A_NEW_ONE", codes.OK), true, true},
@@ -117,7 +118,8 @@ func TestForwardFailure(t *testing.T) {
 	}
 }
 
-// Who makes a bucket that some nodes don't know is told that nothing was done, and which nodes to upgrade.
+// Creating a bucket with a feature that some nodes lack fails a precondition, and the error lists
+// the nodes to upgrade.
 func TestTooOldNodeFault(t *testing.T) {
 	f := FromBucketError(&metadata.UnsupportedFeatureError{Nodes: []string{"n3"}})
 	if f.Code != codes.FailedPrecondition || f.Reason != pb.Reason_REASON_RING_CHANGE || !strings.Contains(f.Message, "upgrade the following nodes first: n3") {
