@@ -47,7 +47,7 @@ type sameID uint64
 
 func (id sameID) BucketID(string) (uint64, error) { return uint64(id), nil }
 
-// newManager is one whose disk is in memory. Buckets have the ids that are given.
+// newManager returns a Manager with an in-memory store and the given bucket IDs.
 func newManager(t *testing.T, self byte, clock *causal.HLC, buckets map[string]uint64) *Manager {
 	t.Helper()
 	m, err := Open(Options{
@@ -67,11 +67,11 @@ func (m *Manager) must(t *testing.T, revoke bool, grants ...*pb.Grant) {
 	}
 }
 
-// event is something that happened to one grant, as an onlooker sees it who knows all.
+// event is a grant or revocation of one permission, as recorded by the test's oracle.
 type event struct {
 	id    int
 	grant bool
-	seen  map[int]bool // revocations that the node knew
+	seen  map[int]bool // revocations that the granting node had observed
 }
 
 // TestRevocationWins has nodes grant, revoke and merge one permission at random. The permission is
@@ -109,7 +109,7 @@ func TestRevocationWins(t *testing.T) {
 				}
 				known[i][step] = event{id: step, grant: true, seen: seen}
 			case 1:
-				known[i][step] = event{id: step} // also where it is not in force
+				known[i][step] = event{id: step} // recorded even if the permission is not active
 				managers[i].must(t, true, grant)
 			default:
 				j := rng.IntN(nodes)
@@ -123,7 +123,7 @@ func TestRevocationWins(t *testing.T) {
 				t.Fatalf("seed %d, step %d: node %d allows it: %v, want %v", seed, step, i, got, want)
 			}
 		}
-		// In whatever order documents meet, all nodes end with the same.
+		// All nodes converge regardless of the merge order.
 		for range nodes {
 			for i := range managers {
 				for _, j := range rng.Perm(nodes) {
@@ -152,7 +152,7 @@ func TestRights(t *testing.T) {
 		&pb.Grant{To: "writer", Right: pb.Right_RIGHT_WRITE, Bucket: "carts"},
 		&pb.Grant{To: "cleaner", Right: pb.Right_RIGHT_DELETE, Bucket: "carts", Prefix: []byte("user:")},
 		&pb.Grant{To: "@reader", Right: pb.Right_RIGHT_READ, Bucket: "logs-*"},
-		&pb.Grant{To: "@reader", Role: "reader"}, // of itself
+		&pb.Grant{To: "@reader", Role: "reader"}, // a role that includes itself
 		&pb.Grant{To: "ops", Right: pb.Right_RIGHT_OPERATE},
 		&pb.Grant{To: "boss", Right: pb.Right_RIGHT_ADMIN},
 		&pb.Grant{To: "maker", Right: pb.Right_RIGHT_MANAGE, Bucket: "logs-*"},
@@ -200,7 +200,7 @@ func TestRights(t *testing.T) {
 		{"app", "/starling.v1.KV/Unheard", nil, false},
 		{"admin", "/starling.v1.KV/Unheard", nil, false},
 		{"nobody", pb.KV_Get_FullMethodName, get("carts", "x"), false},
-		{"@reader", pb.KV_Get_FullMethodName, get("logs-1", "x"), false}, // a role is nobody
+		{"@reader", pb.KV_Get_FullMethodName, get("logs-1", "x"), false}, // a role is not a user
 		{"ops", pb.Cluster_Status_FullMethodName, &pb.StatusRequest{}, true},
 		{"ops", pb.Cluster_StartRepair_FullMethodName, &pb.StartRepairRequest{}, true},
 		{"ops", pb.Cluster_StartUndo_FullMethodName, &pb.StartUndoRequest{}, false},
@@ -232,7 +232,7 @@ func TestRights(t *testing.T) {
 	}
 }
 
-// TestInvalidGrants are refused as a whole.
+// TestInvalidGrants checks that one invalid grant causes the whole batch to be rejected.
 func TestInvalidGrants(t *testing.T) {
 	var clock causal.HLC
 	m := newManager(t, 1, &clock, map[string]uint64{"carts": 7})
@@ -254,7 +254,8 @@ func TestInvalidGrants(t *testing.T) {
 	}
 }
 
-// TestTable fails for a call without a row: nobody could make it.
+// TestTable checks that every RPC has an authorization rule. An RPC without one could never be
+// called.
 func TestTable(t *testing.T) {
 	for _, service := range []grpc.ServiceDesc{
 		pb.KV_ServiceDesc, pb.Cluster_ServiceDesc, pb.Transactions_ServiceDesc,
@@ -274,7 +275,7 @@ func TestTable(t *testing.T) {
 	}
 }
 
-// TestTableOfSessions fails for a call that comes in sessions and has no row.
+// TestTableOfSessions checks that every type of session request has an authorization rule.
 func TestTableOfSessions(t *testing.T) {
 	bodies := (&pb.SessionRequest{}).ProtoReflect().Descriptor().Oneofs().ByName("body").Fields()
 	rows := map[string]string{"get": pb.KV_Get_FullMethodName, "put": pb.KV_Put_FullMethodName, "delete": pb.KV_Delete_FullMethodName, "own": LocalReadMethod,

@@ -103,7 +103,7 @@ func TestImport(t *testing.T) {
 		t.Fatalf("the dry run returned %+v, %v, want %+v and no change", got, err, want)
 	}
 	buckets["carts"], buckets["logs"] = 11, 12
-	peer.must(t, true, readGrant("elsewhere", "carts")) // m has not heard of this
+	peer.must(t, true, readGrant("elsewhere", "carts")) // m has not seen this revocation
 	if got, err := m.Import(b, true); err != nil || !reflect.DeepEqual(got, want) {
 		t.Fatalf("Import returned %+v, %v, want %+v", got, err, want)
 	}

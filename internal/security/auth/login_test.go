@@ -19,7 +19,7 @@ import (
 
 const good = "correct horse battery"
 
-// TestLogin gives a user a password, and logs in with that and with others.
+// TestLogin sets a user's password, and logs in with correct and incorrect passwords.
 func TestLogin(t *testing.T) {
 	var clock causal.HLC
 	m, now := newKeyed(t, 1, &clock), noon
@@ -93,7 +93,7 @@ func TestGuessing(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
-	for range 100 { // a program that knows no better
+	for range 100 { // a misconfigured client repeats the same wrong password
 		if err := try(addr, fmt.Sprint("wrong ", tries)); !errors.Is(err, ErrInvalidCredentials) {
 			t.Fatal(err)
 		}
@@ -101,7 +101,7 @@ func TestGuessing(t *testing.T) {
 	for _, want := range []time.Duration{1, 2, 4, 8, 16, 32, 60, 60} {
 		want *= time.Second
 		now = now.Add(want - time.Millisecond)
-		pause, is := errors.AsType[*BackoffError](try("[2001:db8::2]:5000", good)) // of the same network
+		pause, is := errors.AsType[*BackoffError](try("[2001:db8::2]:5000", good)) // same IPv6 network
 		if !is || pause.Remaining != time.Millisecond {
 			t.Errorf("a moment before %v are over: %v", want, pause)
 		}
@@ -136,7 +136,7 @@ func TestGuessing(t *testing.T) {
 func TestConcurrentLoginLimit(t *testing.T) {
 	var clock causal.HLC
 	l := NewAuthenticator(newKeyed(t, 1, &clock), 1, func() time.Time { return noon }, rand.Reader)
-	l.hashSem <- struct{}{} // somebody's password is being hashed, without end
+	l.hashSem <- struct{}{} // simulate a password hash that never finishes
 	l.hashAdmission.tryAdmit("", maxHashWaiters)
 	waiting := func() int {
 		l.hashAdmission.mu.Lock()
@@ -170,7 +170,7 @@ func TestConcurrentLoginLimit(t *testing.T) {
 	}
 }
 
-// TestPerAddressLoginLimit fills all places that one address gets.
+// TestPerAddressLoginLimit checks that one address can occupy only a fraction of the waiter slots.
 func TestPerAddressLoginLimit(t *testing.T) {
 	var c admissionCounter
 	n := 0
@@ -187,7 +187,7 @@ func TestPerAddressLoginLimit(t *testing.T) {
 func TestPasswordsMerge(t *testing.T) {
 	type change struct {
 		hash string
-		seen map[int]change // all that were known then
+		seen map[int]change // all changes that the writer had observed
 	}
 	for seed := range uint64(100) {
 		rng := mathrand.New(mathrand.NewPCG(seed, 1))

@@ -15,7 +15,8 @@ import (
 	"github.com/starling-db/starling/ring"
 )
 
-// fleet is many nodes that tell each other what users may do, over a network that can be cut into two halves.
+// fleet is a set of nodes that sync their permissions over a network that can be partitioned into
+// two halves.
 type fleet struct {
 	nodes []*Manager
 	share []*Syncer
@@ -51,7 +52,7 @@ func (p fleetPeers) PullAccess(_ context.Context, from ring.NodeID) ([]byte, err
 	return p.f.nodes[from[0]-1].EncodedDocument(), nil
 }
 
-// tell has a node ping all others, as it does every two seconds and after a change.
+// tell simulates the pings that node i sends to all others, every two seconds and after a change.
 func (f *fleet) tell(i int) {
 	for j := range f.nodes {
 		if i != j && f.reaches(i, j) {
@@ -120,7 +121,7 @@ func TestRevocationsSpread(t *testing.T) {
 		within("taken on one side", nodes/2)
 		f.nodes[4].must(t, false, grant)
 		f.setCut(false)
-		time.Sleep(5 * time.Second) // until the next ping, and the retry of those that could not be asked
+		time.Sleep(5 * time.Second) // wait for the next ping, and for retries of failed pulls
 		within("whole again", 0)
 	})
 }

@@ -14,7 +14,7 @@ import (
 // noon is when these tests begin.
 var noon = time.Date(2026, 5, 1, 12, 0, 0, 0, time.UTC)
 
-// newKeyed is a manager that has a key in use.
+// newKeyed returns a Manager with an active signing key.
 func newKeyed(t *testing.T, self byte, clock *causal.HLC) *Manager {
 	t.Helper()
 	m := newManager(t, self, clock, nil)
@@ -33,7 +33,7 @@ func (m *Manager) mustToken(t *testing.T, user string, now time.Time, ttl time.D
 	return token.Text.Reveal()
 }
 
-// wantHolder fails unless a token shows who its holder is; want is empty where it must not.
+// wantHolder checks that a token authenticates the user want, or is rejected if want is empty.
 func (m *Manager) wantHolder(t *testing.T, what, token string, now time.Time, want string) {
 	t.Helper()
 	if got, err := m.VerifyToken(token, now); got != want || (err == nil) != (want != "") {
@@ -41,7 +41,7 @@ func (m *Manager) wantHolder(t *testing.T, what, token string, now time.Time, wa
 	}
 }
 
-// TestForgedTokens changes each character of a token to each other one, and its length.
+// TestForgedTokens checks that a token is rejected if any single byte or its length is changed.
 func TestForgedTokens(t *testing.T) {
 	var clock causal.HLC
 	m := newKeyed(t, 1, &clock)
@@ -143,7 +143,7 @@ func TestRevokedTokens(t *testing.T) {
 	a.wantHolder(t, "all was revoked", before, noon, "")
 	a.wantHolder(t, "all was revoked from another user", other, noon, "ann")
 	clock += 1000
-	late := b.mustToken(t, "app", noon, time.Hour) // by a node that has not heard of it
+	late := b.mustToken(t, "app", noon, time.Hour) // b has not seen the revocation
 	b.wantHolder(t, "not heard of yet", late, noon, "app")
 	after := a.mustToken(t, "app", noon, time.Hour)
 	b.wantHolder(t, "made by a node that knows more", after, noon, "app")

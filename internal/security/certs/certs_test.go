@@ -15,16 +15,16 @@ import (
 
 var noon = time.Date(2030, 1, 2, 12, 0, 0, 0, time.UTC)
 
-// directory is one with files of a new CA.
+// directory is a node's certificate directory, with the files of a new CA.
 type directory struct {
 	t    *testing.T
 	path string
 	ca   identity.KeyPair
 	now  time.Time
-	// What the node has on its disk, and which others it knows.
+	// The node's stored metadata, and the addresses of the issuers that it knows.
 	meta    map[string][]byte
 	issuers []string
-	// signs is the node that serves, if it does.
+	// signs is the Manager that serves Sign requests. It is nil until serve is called.
 	signs *Manager
 }
 
@@ -88,12 +88,12 @@ func node(name string) identity.Name {
 	return identity.Name{Cluster: "shop", Kind: identity.Node, Name: name}
 }
 
-// TestDirectories opens directories as people make them.
+// TestDirectories opens the kinds of certificate directory that operators create.
 func TestDirectories(t *testing.T) {
 	for _, c := range []struct {
 		name    string
 		prepare func(*directory)
-		want    string // part of the error; empty: it works
+		want    string // part of the error, or empty for success
 	}{
 		{"with the CA's key", func(*directory) {}, ""},
 		{"with a certificate", func(d *directory) {
@@ -154,7 +154,7 @@ func TestDirectories(t *testing.T) {
 	}
 }
 
-// A node renews its own certificate, and goes on with the old one while it can't.
+// A node renews its own certificate, and keeps using the old one while renewal fails.
 func TestRenewal(t *testing.T) {
 	d := newDirectory(t)
 	k, err := d.open()
@@ -186,7 +186,7 @@ func TestRenewal(t *testing.T) {
 	look(renewAfter+time.Hour, false)
 }
 
-// Files that are replaced count without a restart.
+// Replaced certificate files take effect without a restart.
 func TestReplacedFiles(t *testing.T) {
 	d := newDirectory(t)
 	d.write(CAKeyFile, nil)
@@ -199,7 +199,7 @@ func TestReplacedFiles(t *testing.T) {
 	}
 	pair = d.issue(node("n4"), 3*time.Hour)
 	d.write(NodeCertFile, pair.Cert)
-	if changed, err := k.Reload(t.Context()); err == nil || changed { // the key is still that of before
+	if changed, err := k.Reload(t.Context()); err == nil || changed { // the key is still the old one
 		t.Errorf("half replaced: changed %v, %v", changed, err)
 	}
 	d.write(NodeKeyFile, pair.Key)

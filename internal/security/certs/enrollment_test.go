@@ -26,7 +26,7 @@ func (s signer) Sign(ctx context.Context, req *pb.SignRequest) (*pb.SignResponse
 	return s.k.Sign(tlsconn.FromContext(ctx).PeerCert, req.GetPublicKey())
 }
 
-// serve has the node of this directory sign, and returns its address.
+// serve starts a Sign server for this directory's node, and returns its address.
 func (d *directory) serve() string {
 	d.t.Helper()
 	k, err := d.open()
@@ -45,7 +45,7 @@ func (d *directory) serve() string {
 	return listener.Addr().String()
 }
 
-// look has the node that serves read its directory again.
+// look reloads the certificate directory of the signing node.
 func (d *directory) look() {
 	d.t.Helper()
 	if _, err := d.signs.Reload(d.t.Context()); err != nil {
@@ -58,7 +58,7 @@ func (d *directory) token(n identity.Name, addrs ...string) []byte {
 	return []byte(identity.Ticket{KeyPair: d.issue(n, time.Hour), Authorities: d.ca.Cert, Addrs: addrs}.Encode() + "\n")
 }
 
-// newcomer is a machine that has only a join token.
+// newcomer returns the directory of a new node, which contains only a join token.
 func newcomer(t *testing.T, token []byte) *directory {
 	t.Helper()
 	d := &directory{t: t, path: t.TempDir(), now: noon, meta: map[string][]byte{}}
@@ -66,11 +66,12 @@ func newcomer(t *testing.T, token []byte) *directory {
 	return d
 }
 
-// A node gets its certificate by a token, keeps it over restarts, renews it, and follows a change of the CA.
+// A node enrolls with a join token, keeps its certificate across restarts, renews it, and follows a
+// CA rotation.
 func TestJoined(t *testing.T) {
 	authority := newDirectory(t)
 	addr := authority.serve()
-	plain := newDirectory(t) // a node that holds no key of the CA
+	plain := newDirectory(t) // a node without the CA key
 	plain.ca = authority.ca
 	plain.write(CAKeyFile, nil)
 	plain.write(CACertFile, authority.ca.Cert)
@@ -170,7 +171,7 @@ func TestNewToken(t *testing.T) {
 	}
 }
 
-// Each token that can't be used says why, and what to do.
+// The error for each unusable token states the cause and the remedy.
 func TestInvalidTokens(t *testing.T) {
 	authority, stranger := newDirectory(t), newDirectory(t)
 	addr := authority.serve()

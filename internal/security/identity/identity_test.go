@@ -87,7 +87,8 @@ func TestHolder(t *testing.T) {
 	}
 }
 
-// A certificate of the right CA must not pass for somebody else by a clever URI, nor by its common name.
+// A certificate from the trusted CA must not be able to impersonate another identity through a
+// crafted URI or its common name.
 func TestNamesOfCertificates(t *testing.T) {
 	key, err := ecdsa.GenerateKey(elliptic.P256(), rand.Reader)
 	if err != nil {
@@ -132,7 +133,7 @@ func TestNamesOfCertificates(t *testing.T) {
 		}
 		cert, err := x509.ParseCertificate(der)
 		if err != nil {
-			continue // such a certificate opens nothing
+			continue // an unparsable certificate cannot authenticate
 		}
 		if got, err := FromCertificate(cert); got != c.want || (err == nil) != (c.want != Name{}) {
 			t.Errorf("%q is %+v, %v", c.uris, got, err)
@@ -170,7 +171,7 @@ func TestInvalidNames(t *testing.T) {
 	}
 }
 
-// A CA's file may hold several certificates while one CA follows another.
+// A CA file may contain several certificates during a CA rotation.
 func TestLoadAuthorityOfSeveral(t *testing.T) {
 	first, err := NewAuthority("shop", noon)
 	if err != nil {

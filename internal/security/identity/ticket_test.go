@@ -42,7 +42,7 @@ func TestTicket(t *testing.T) {
 		word + strings.Repeat("A", 1<<17): "is corrupt",
 	} {
 		if text == word {
-			continue // the letter that was replaced was the same one
+			continue // the replacement left the token unchanged
 		}
 		if _, err := ParseTicket([]byte(text)); err == nil || !strings.Contains(err.Error(), want) {
 			t.Errorf("%.20q of %d bytes: %v", text, len(text), err)
@@ -60,7 +60,7 @@ func FuzzParseTicket(f *testing.F) {
 	})
 }
 
-// Who shows a certificate gets the next one for the same name and hosts, and for nothing else.
+// A renewed certificate has exactly the name and hosts of the presented certificate.
 func TestRenew(t *testing.T) {
 	a, roots := newAuthority(t, "shop")
 	other, _ := newAuthority(t, "shop")

@@ -9,7 +9,7 @@ import (
 	"testing"
 )
 
-// TestHidden prints a struct that has a secret in each way that a program might.
+// TestHidden checks that formatting or logging a struct never reveals a secret in it.
 func TestHidden(t *testing.T) {
 	type login struct {
 		User     string

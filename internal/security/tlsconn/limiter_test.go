@@ -55,7 +55,7 @@ func TestIdleHandshakesHoldNoSlot(t *testing.T) {
 	}
 }
 
-// A handshake waits for its turn, but not for ever.
+// A handshake waits for a free slot, up to a timeout.
 func TestHandshakesWaitForSlot(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		refused := 0

@@ -16,7 +16,7 @@ import (
 	"github.com/starling-db/starling/internal/security/identity"
 )
 
-// layerOf is one for a holder whose CA is the only one that it trusts.
+// layerOf returns a Layer with a certificate for n that trusts only the issuing CA.
 func layerOf(t *testing.T, ca identity.KeyPair, n identity.Name, optional bool) *Layer {
 	t.Helper()
 	authority, err := identity.LoadAuthority(ca.Cert, ca.Key)
@@ -78,7 +78,7 @@ func echo(t *testing.T, l *Layer) (addr string) {
 				lines := bufio.NewReader(c)
 				line, err := lines.ReadString('\n')
 				if err != nil || line != "hello\n" {
-					return // as a server that takes a TLS handshake for garbage
+					return // a plaintext server rejects a TLS handshake as garbage
 				}
 				_, _ = io.WriteString(c, c.Identity.Name+"\n")
 			}()
@@ -134,7 +134,7 @@ func TestModes(t *testing.T) {
 	}
 }
 
-// hello dials, and returns as whom the server knows the client.
+// hello connects to an echo server, and returns the client's name as that server sees it.
 func hello(t *testing.T, l *Layer, addr string) (string, net.Conn, error) {
 	t.Helper()
 	ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
@@ -154,7 +154,8 @@ func hello(t *testing.T, l *Layer, addr string) (string, net.Conn, error) {
 	return strings.TrimSpace(line), conn, err
 }
 
-// A node that does not answer is no node without TLS: nothing is sent in plaintext because of a timeout.
+// A handshake timeout must not cause a fallback to plaintext, because an unresponsive node may
+// still support TLS.
 func TestSilenceIsNotPlaintext(t *testing.T) {
 	listener, err := net.Listen("tcp", "127.0.0.1:0")
 	if err != nil {
@@ -174,7 +175,8 @@ func TestSilenceIsNotPlaintext(t *testing.T) {
 	}
 }
 
-// One port serves http and https, and requests say which, while connections that say nothing have nobody wait.
+// One port serves both HTTP and HTTPS, and handlers can distinguish the two. Idle connections do
+// not block other clients.
 func TestListener(t *testing.T) {
 	ca := newCA(t)
 	l := layerOf(t, ca, identity.Name{Cluster: "shop", Kind: identity.Node, Name: "n2"}, true)
@@ -209,7 +211,7 @@ func TestListener(t *testing.T) {
 	}
 }
 
-// A connection ends whose certificate is not believed any more, and no other.
+// CloseUntrusted closes only the connections whose certificates are no longer trusted.
 func TestRecheck(t *testing.T) {
 	ca := newCA(t)
 	name := func(n string) identity.Name { return identity.Name{Cluster: "shop", Kind: identity.Node, Name: n} }
@@ -241,7 +243,7 @@ func TestRecheck(t *testing.T) {
 		}
 		defer func() { _ = conns[n].Close() }()
 	}
-	go func() { _, _ = server.Accept(far) }() // plaintext, which shows nothing
+	go func() { _, _ = server.Accept(far) }() // a plaintext connection has no certificate
 	if _, err := near.Write([]byte("x")); err != nil {
 		t.Fatal(err)
 	}
