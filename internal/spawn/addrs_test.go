@@ -5,7 +5,8 @@ import (
 	"testing"
 )
 
-// Two owners stand for two processes: neither gets an address of the other's, though nobody listens on any.
+// Two allocators simulate two processes. They must never return the same address, even though none
+// of the addresses has a listener.
 func TestNoAddressTwice(t *testing.T) {
 	owners := make([]portAllocator, 2)
 	seen := map[string]bool{}

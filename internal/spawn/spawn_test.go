@@ -31,7 +31,7 @@ func TestMain(m *testing.M) {
 	goleak.VerifyTestMain(m, goleak.IgnoreAnyFunction("github.com/starling-db/starling/internal/spawn.startLoop"))
 }
 
-// parent starts a child, tells its process id, and lasts until somebody kills it.
+// parent starts a child, prints the child's process ID, and blocks until it is killed.
 func parent() error {
 	child := exec.Command("sleep", "600")
 	if err := StartInProcessGroup(child); err != nil {
@@ -52,7 +52,7 @@ func within(t *testing.T, what string, cond func() bool) {
 	}
 }
 
-// gone says whether a process has ended, whether or not anybody has asked for its exit code.
+// gone reports whether a process has exited, whether or not it has been reaped.
 func gone(pid int) bool {
 	if errors.Is(syscall.Kill(pid, 0), syscall.ESRCH) {
 		return true
@@ -61,7 +61,7 @@ func gone(pid int) bool {
 	return err != nil || strings.Contains(string(stat), ") Z ")
 }
 
-// A parent that is killed, and so can clean nothing up, takes its child with it.
+// A child dies with its parent, even if the parent is killed and cannot clean up.
 func TestDiesWithItsParent(t *testing.T) {
 	if _, err := os.Stat("/proc/self/stat"); err != nil {
 		t.Skip("only Linux kills a process with its parent")
@@ -87,14 +87,15 @@ func TestDiesWithItsParent(t *testing.T) {
 	if err := cmd.Process.Kill(); err != nil {
 		t.Fatal(err)
 	}
-	_ = cmd.Wait() // tells of the kill
+	_ = cmd.Wait() // the error only reports the kill
 	if err != nil {
 		t.Fatalf("the parent said %q: %v, %v", line, err, readErr)
 	}
 	within(t, "the child has gone", func() bool { return gone(child) })
 }
 
-// A process that is apart is out of reach of what the terminal sends to this one's group.
+// StartInProcessGroup gives the child its own process group, so that the terminal's signals to this
+// group do not reach it.
 func TestNewProcessGroup(t *testing.T) {
 	for _, test := range []struct {
 		start func(*exec.Cmd) error
@@ -111,7 +112,7 @@ func TestNewProcessGroup(t *testing.T) {
 		if err := cmd.Process.Kill(); err != nil {
 			t.Error(err)
 		}
-		_ = cmd.Wait() // tells of the kill
+		_ = cmd.Wait() // the error only reports the kill
 	}
 }
 
@@ -219,7 +220,7 @@ func TestStopAll(t *testing.T) {
 	}
 }
 
-// One that ends by itself is lost.
+// A server that exits on its own triggers OnUnexpectedExit.
 func TestLost(t *testing.T) {
 	c := shells(t, 2, "exit 3")
 	lost := make(chan int, 2)
