@@ -45,7 +45,7 @@ func ended(t *testing.T, r *Registry, id string) Task {
 	}
 }
 
-// untilCancelled is an operation without an end of its own.
+// untilCancelled is a task function that blocks until it is canceled.
 func untilCancelled(ctx context.Context, _ *Progress) error {
 	<-ctx.Done()
 	return ctx.Err()
@@ -141,7 +141,7 @@ func TestCancel(t *testing.T) {
 	if got, _ := r.Get(two.ID); got.State != Running {
 		t.Errorf("the other: %+v", got)
 	}
-	// One that is done before it hears of it is done.
+	// Canceling a finished task leaves it in state Done.
 	done := ended(t, r, start(t, r, func(context.Context, *Progress) error { return nil }).ID)
 	if got, err := r.Cancel(done.ID); err != nil || got.State != Done {
 		t.Errorf("cancel after the end: %+v, %v", got, err)
@@ -155,7 +155,8 @@ func TestCancel(t *testing.T) {
 	}
 }
 
-// Only so many are kept, and running ones are not among those that are forgotten, however old.
+// The registry keeps a bounded number of finished tasks, and never evicts a running task, however
+// old.
 func TestBounds(t *testing.T) {
 	r := newRegistry(t)
 	old := start(t, r, untilCancelled)
@@ -190,7 +191,7 @@ func TestBounds(t *testing.T) {
 	}
 }
 
-// A clock that was set back gives no id twice.
+// IDs stay unique if the clock moves backward.
 func TestIDs(t *testing.T) {
 	now := time.UnixMilli(1_700_000_000_000)
 	r := New("n1", func() time.Time { return now })
