@@ -9,7 +9,7 @@ import (
 // maxLogBytes is the maximum size of a node's log in bytes. On overflow, the older half is dropped.
 const maxLogBytes = 1 << 20
 
-// logBuffer keeps a node's log over its restarts.
+// logBuffer retains a node's log across restarts.
 type logBuffer struct {
 	mu   sync.Mutex
 	text []byte

@@ -36,7 +36,7 @@ func TestPacketsTakeTheirTime(t *testing.T) {
 		if _, err := from.WriteTo(buf, b); err != nil {
 			t.Fatal(err)
 		}
-		buf[0] = 'x' // the sender may use its buffer again
+		buf[0] = 'x' // the sender may reuse its buffer
 		p := <-to.PacketCh()
 		if took := time.Since(start); string(p.Buf) != "hello" || p.From.String() != a || took < 10*time.Millisecond || took > 20*time.Millisecond {
 			t.Errorf("%q from %s after %s", p.Buf, p.From, took)
@@ -133,7 +133,7 @@ func TestKillAndReturn(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		if err := tb.Shutdown(); err != nil { // late, of the former life
+		if err := tb.Shutdown(); err != nil { // must not unregister the new transport
 			t.Fatal(err)
 		}
 		if _, err := ta.WriteTo([]byte("x"), b); err != nil || len(again.packets) != 1 {

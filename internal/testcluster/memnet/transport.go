@@ -74,7 +74,7 @@ func (n *Network) send(from, to netip.AddrPort, b []byte) {
 	if n.links[link{from.Addr(), to.Addr()}].Cut || n.opts.Loss > 0 && n.opts.Rand.Float64() < n.opts.Loss {
 		return
 	}
-	b = slices.Clone(b) // the sender may use its buffer again
+	b = slices.Clone(b) // the sender may reuse its buffer
 	if d := n.latencyLocked(LinkState{}); d > 0 {
 		time.AfterFunc(d, func() {
 			n.mu.Lock()
