@@ -28,9 +28,10 @@ func open(t *testing.T, path string) (*os.File, syscall.RawConn) {
 	return f, raw
 }
 
-// Reads meet pages that are cached, dropped, or both, while the collector looks at the stacks of those that wait.
+// TestReadAt reads cached, evicted and partly cached ranges while the garbage collector scans the
+// stacks of blocked readers.
 func TestReadAt(t *testing.T) {
-	const start = 5 << 30 // offsets have more than 32 bits
+	const start = 5 << 30 // exercises offsets wider than 32 bits
 	f, raw := open(t, filepath.Join(t.TempDir(), "table"))
 	content := make([]byte, 1<<20)
 	_, _ = rand.NewChaCha8([32]byte{}).Read(content)

@@ -12,7 +12,7 @@ import (
 
 func TestRelax(t *testing.T) {
 	defer runtime.GOMAXPROCS(runtime.GOMAXPROCS(0))
-	runtime.LockOSThread() // so that the slack is read on another thread than the one that sets it
+	runtime.LockOSThread() // read the slack on a different thread from the one that sets it
 	defer runtime.UnlockOSThread()
 	for _, c := range []struct {
 		name         string
