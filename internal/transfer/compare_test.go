@@ -12,13 +12,13 @@ import (
 	"github.com/starling-db/starling/storage"
 )
 
-// moveOfLeaves is that of some leaves, both inclusive.
+// moveOfLeaves returns a transfer that covers the Merkle leaves first through last, inclusive.
 func moveOfLeaves(first, last int) storage.Transfer {
 	const shift = 64 - storage.LeafBits
 	return storage.Transfer{First: uint64(first) << shift, Last: uint64(last)<<shift | (1<<shift - 1), Group: 3}
 }
 
-// The parts of a range are whole leaves, cover it without gaps, and are few.
+// A range splits into at most maxHashes leaf-aligned subranges that cover it without gaps.
 func TestSplit(t *testing.T) {
 	for _, leaves := range [][2]int{{0, storage.LeafCount - 1}, {256, 511}, {8, 11}, {5, 5}, {100, 1100}, {storage.LeafCount - 4, storage.LeafCount - 1}} {
 		m := moveOfLeaves(leaves[0], leaves[1])
@@ -36,7 +36,8 @@ func TestSplit(t *testing.T) {
 	}
 }
 
-// What is read holds all parts that differ, in order, and is neither in many pieces nor much more than it has to be.
+// The subranges to stream are sorted, bounded in number and cover every hash mismatch. None begins
+// or ends with a part whose hashes match.
 func TestDiffering(t *testing.T) {
 	r := rand.New(rand.NewPCG(1, 2))
 	for _, m := range []storage.Transfer{moveOfLeaves(256, 511), moveOfLeaves(0, storage.LeafCount-1), moveOfLeaves(4, 7), moveOfLeaves(9, 9)} {
@@ -114,7 +115,8 @@ func TestMatchingSubrangesAreSkipped(t *testing.T) {
 			t.Errorf("after a crash it asked %+v", r.asked)
 		}
 		verifyTrees(t, r.store)
-		r.meddle = func(_ ring.NodeID, p *pb.PullRangeReply, _ *error) { p.Sums = nil } // as of a source after a crash
+		// Simulate a source whose hashes are unverified after a crash.
+		r.meddle = func(_ ring.NodeID, p *pb.PullRangeReply, _ *error) { p.Sums = nil }
 		r.work.OriginEpoch, r.asked = 9, nil
 		if r.streamToEnd(); items(r.asked) != 1 || !r.isFullRange(r.asked[1]) {
 			t.Errorf("of a source that is not sure of its sums it asked %+v", r.asked)

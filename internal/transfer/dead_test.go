@@ -7,8 +7,8 @@ import (
 	"github.com/starling-db/starling/ring"
 )
 
-// TestMarkOptional replaces node 1 of three. A dead source is optional unless the dead nodes can have
-// acknowledged a write by themselves.
+// TestMarkOptional replaces node 1 of three. A dead source is optional unless the dead nodes alone
+// could have formed a write quorum.
 func TestMarkOptional(t *testing.T) {
 	base := layout(t, 1, 4, nil, 1, 2, 3)
 	joint := must[*ring.Epoch](t)(ring.Genesis(base).Begin(layout(t, 2, 4, base, 2, 3, 4)))
@@ -37,7 +37,8 @@ func TestMarkOptional(t *testing.T) {
 	}
 }
 
-// TestOptionalSource needs all three sources. The optional one is read if and only if it is up.
+// TestOptionalSource streams a range that requires all three sources. The optional source is read
+// if and only if it is up.
 func TestOptionalSource(t *testing.T) {
 	for _, down := range []bool{false, true} {
 		bubble(t, func(t *testing.T, r *rig) {

@@ -8,7 +8,8 @@ import (
 	"github.com/starling-db/starling/storage"
 )
 
-// A node is incomplete for just those partitions that it owns in the layout in force, and has not pulled.
+// A node is incomplete for exactly the partitions that it owns in the current layout but has not
+// yet streamed.
 func TestIncomplete(t *testing.T) {
 	_, joint, committed, members := jointEpoch(t)
 	again, err := committed.Begin(nextAfter(t, committed, members))
@@ -56,7 +57,7 @@ func nextAfter(t *testing.T, e *ring.Epoch, members []ring.Member) *ring.Layout 
 	return l
 }
 
-// jointEpoch is a move from the first five of seven nodes to the last five.
+// jointEpoch returns the epochs of a rebalance from the first five of seven nodes to the last five.
 func jointEpoch(t *testing.T) (stable, joint, committed *ring.Epoch, members []ring.Member) {
 	t.Helper()
 	for i := range 7 {

@@ -43,7 +43,7 @@ var nobody = func(ring.NodeID) bool { return false }
 
 var majority = []ring.Quorums{{N: 3, R: 2, W: 2}}
 
-// done marks all works as complete.
+// done returns a completion marker for each task.
 func done(works []Task) (marks []storage.CompletedTransfer) {
 	for _, w := range works {
 		marks = append(marks, storage.CompletedTransfer{Transfer: w.Transfer, NumSources: w.NumRequiredSources})
@@ -51,7 +51,7 @@ func done(works []Task) (marks []storage.CompletedTransfer) {
 	return marks
 }
 
-// Node 4 takes the place of node 1: all partitions move, for those that stay too.
+// Node 4 replaces node 1. Every partition changes owners, so the remaining owners must stream too.
 func TestPlan(t *testing.T) {
 	v := layout(t, 1, 4, nil, 1, 2, 3)
 	stable := ring.Genesis(v)
@@ -118,7 +118,8 @@ func TestPlan(t *testing.T) {
 	}
 }
 
-// What was complete is so for all parts of a partition that is cut, and of parts the whole when none is missing.
+// A completion marker covers every subrange of a split partition. Markers for subranges cover the
+// whole range only if they leave no gap.
 func TestMarkersAcrossSplits(t *testing.T) {
 	part := func(i, of uint64) storage.Transfer {
 		size := uint64(1) << 63 / of * 2
@@ -153,7 +154,8 @@ func TestMarkersAcrossSplits(t *testing.T) {
 	}
 }
 
-// A node drops what no layout gives it, once all owners have said that they are complete, and never what it owns.
+// A node drops a range that no layout assigns to it once all owners have reported complete
+// replicas. It never drops a range that it owns.
 func TestDropsAndFacts(t *testing.T) {
 	v := layout(t, 1, 4, nil, 1, 2, 3)
 	joint := must[*ring.Epoch](t)(ring.Genesis(v).Begin(layout(t, 2, 4, v, 2, 3, 4)))
@@ -181,7 +183,8 @@ func TestDropsAndFacts(t *testing.T) {
 		if len(asked) != 5-n || len(asked[id(n)]) != 3 {
 			t.Fatalf("asks %v", asked)
 		}
-		known.RecordReply(id(n), 2, asked[id(n)], []uint32{0, 1, 2, 3, math.MaxUint32}) // two answers too many
+		// Two indexes are out of range.
+		known.RecordReply(id(n), 2, asked[id(n)], []uint32{0, 1, 2, 3, math.MaxUint32})
 	}
 	if got := DroppableRanges(after, id(1), left, known.Facts()); !slices.Equal(got, left) {
 		t.Errorf("drops %v, want %v", got, left)

@@ -11,7 +11,8 @@ import (
 	"github.com/starling-db/starling/ring"
 )
 
-// purgeItem removes an item from sources as a purge would, with all that is left of it, and raises what they claim.
+// purgeItem simulates tombstone GC on the given sources: it removes all trace of an item and
+// advances their watermarks.
 func (r *rig) purgeItem(partition string, on ...int) {
 	r.t.Helper()
 	for _, i := range on {
@@ -42,7 +43,7 @@ func TestPurgeDuringPull(t *testing.T) {
 		purged := false
 		page := r.o.Fetcher.FetchPage
 		r.o.Fetcher = fetcherFunc(func(ctx context.Context, id ring.NodeID, epoch uint64, ask *pb.PullRange) (*pb.PullRangeReply, error) {
-			if !purged && r.isVisible("deleted") { // of the first source
+			if !purged && r.isVisible("deleted") { // streamed from the first source
 				r.put("later", 10, 1, 2, 3)
 				r.purgeItem("deleted", 1, 2, 3)
 				purged = true
@@ -60,7 +61,7 @@ func TestPurgeDuringPull(t *testing.T) {
 		if c.GCThreshold == 0 || c.LowWatermark < c.GCThreshold {
 			t.Errorf("it claims %+v", c)
 		}
-		r.merge(r.store, "deleted", old) // a hint, or a write that was long under way
+		r.merge(r.store, "deleted", old) // a hint or a long-delayed write
 		if r.isVisible("deleted") {
 			t.Error("what was purged came back by a late message")
 		}
@@ -106,7 +107,7 @@ func TestRequiresSourceAtGCThreshold(t *testing.T) {
 		r.streamToEnd()
 		r.requireItemsFrom(3)
 	})
-	bubble(t, func(t *testing.T, r *rig) { // and if nobody has, they are read again until somebody does
+	bubble(t, func(t *testing.T, r *rig) { // if no source has reached it, retry until one does
 		r.fill()
 		r.setWatermarks(r.store, 0, r.hlc)
 		r.requireStuck(errSourcesBehind)
@@ -121,7 +122,7 @@ func TestRequiresSourceAtGCThreshold(t *testing.T) {
 func TestGCThresholdReset(t *testing.T) {
 	bubble(t, func(t *testing.T, r *rig) {
 		r.fill()
-		early := "deleted" // in a part of the range that has been read by then
+		early := "deleted" // must fall in a subrange that is streamed before the reset
 		for itemOf(bucket, early).Token > 1<<60 {
 			early += "?"
 		}
@@ -130,7 +131,7 @@ func TestGCThresholdReset(t *testing.T) {
 			r.setWatermarks(r.sources[id(i)], r.hlc+1, r.hlc)
 		}
 		r.meddle = func(ring.NodeID, *pb.PullRangeReply, *error) {
-			if len(r.asked) == 8 { // of the second source
+			if len(r.asked) == 8 { // while reading the second source
 				r.setWatermarks(r.store, 0, 0)
 				r.merge(r.store, early, old)
 			}
@@ -164,7 +165,8 @@ func TestCompleteReplicaFoundStale(t *testing.T) {
 	})
 }
 
-// A source that claims less than when it was begun with is not what it was.
+// A source whose low watermark regresses mid-stream has had a disk rollback, so streaming must not
+// resume from its cursor.
 func TestSourceDiskRollback(t *testing.T) {
 	bubble(t, func(t *testing.T, r *rig) {
 		r.fill()
@@ -181,7 +183,7 @@ func TestSourceDiskRollback(t *testing.T) {
 	})
 }
 
-// The rate is held within a tenth, whatever the size of pages.
+// The streaming rate stays within 10% of the limit, regardless of page size.
 func TestThrottle(t *testing.T) {
 	for _, size := range []int{100, 2 << 10, 300 << 10} {
 		bubble(t, func(t *testing.T, r *rig) {

@@ -24,7 +24,8 @@ import (
 
 const bucket = 7
 
-// rig is a new owner of the only partition, and real stores that it pulls from.
+// rig is a test fixture: a new owner of the only partition, and the real stores that it streams
+// from.
 type rig struct {
 	t       testing.TB
 	fs      *vfs.MemFS
@@ -34,16 +35,16 @@ type rig struct {
 	work    Task
 	hlc     causal.HLC
 	asked   []*pb.PullRange
-	of      []ring.NodeID // who was asked
-	// meddle changes an answer on its way.
+	of      []ring.NodeID // the source of each request
+	// meddle, if set, can modify each reply before the streamer sees it.
 	meddle func(id ring.NodeID, page *pb.PullRangeReply, err *error)
 	down   map[ring.NodeID]bool
 	heard  []causal.HLC
-	// saveBytes is the Puller's.
+	// saveBytes is copied to Streamer.checkpointBytes.
 	saveBytes int64
 }
 
-// simulateClients has this node have clients until the test ends.
+// simulateClients simulates client load on this node until the test ends.
 func (r *rig) simulateClients() {
 	ctx, cancel := context.WithCancel(context.Background())
 	var running sync.WaitGroup
@@ -72,7 +73,7 @@ func openStore(t testing.TB, fs vfs.FS, dir string) *storage.Store {
 	return s
 }
 
-// verifyTrees has a store look whether its sums are right, as nodes do when they start.
+// verifyTrees verifies a store's Merkle hashes, as a node does at startup.
 func verifyTrees(t testing.TB, s *storage.Store) *storage.Store {
 	t.Helper()
 	if _, err := s.MerkleTrees().Recount(context.Background(), storage.LeafRange{All: true}, func(int) error { return nil }); err != nil {
@@ -81,7 +82,7 @@ func verifyTrees(t testing.TB, s *storage.Store) *storage.Store {
 	return s
 }
 
-// newRig has sources 1 to 3, two of which are needed.
+// newRig returns a fixture with sources 1 to 3, two of which are required.
 func newRig(t testing.TB) *rig {
 	r := &rig{
 		t: t, fs: vfs.NewCrashableMem(), sources: map[ring.NodeID]*storage.Store{}, hlc: causal.NewHLC(1_000, 0), down: map[ring.NodeID]bool{}, saveBytes: 1,
@@ -161,7 +162,7 @@ func (r *rig) FetchPage(ctx context.Context, id ring.NodeID, epoch uint64, ask *
 	return page, err
 }
 
-// isFullRange reports whether all of the work's range was asked about.
+// isFullRange reports whether the request covers the task's entire range.
 func (r *rig) isFullRange(ask *pb.PullRange) bool {
 	return ask.FirstToken == r.work.First && ask.LastToken == r.work.Last
 }
@@ -189,7 +190,7 @@ func (r *rig) merge(on *storage.Store, partition string, s causal.State) {
 	}
 }
 
-// fill gives each source a different two thirds of some items: five pages of each, about.
+// fill stores a different two thirds of 900 items on each source, about five pages per source.
 func (r *rig) fill() { r.fillWith(900, 2<<10) }
 
 func (r *rig) fillWith(items, size int) {
@@ -220,7 +221,7 @@ func (r *rig) setWatermarks(on *storage.Store, floor, level causal.HLC) {
 	}
 }
 
-// puller is a new one for the rig's store.
+// puller returns a new Streamer for the rig's store.
 func (r *rig) puller() *Streamer {
 	r.o.Store = r.store
 	p := New(r.o)
@@ -228,7 +229,7 @@ func (r *rig) puller() *Streamer {
 	return p
 }
 
-// pull runs for so long at most, and returns the puller.
+// pull streams the rig's task with timeout d and returns the Streamer that it used.
 func (r *rig) pull(epoch uint64, d time.Duration) (*Streamer, error) {
 	r.t.Helper()
 	p := r.puller()
@@ -249,7 +250,8 @@ func (r *rig) streamToEnd() *Streamer {
 	return p
 }
 
-// requireStuck wants a pull that does not end.
+// requireStuck asserts that streaming times out without completing the range. If why is not nil,
+// the last streaming error must contain it.
 func (r *rig) requireStuck(why error) {
 	r.t.Helper()
 	p, err := r.pull(6, 8*time.Second)
@@ -270,7 +272,8 @@ func (r *rig) complete() bool {
 		NumSources: r.work.NumRequiredSources}})) == 1
 }
 
-// crash reopens the new owner as after a loss of power. It is not sure of its sums then.
+// crash simulates a power failure and reopens the new owner's store, leaving its Merkle hashes
+// unverified.
 func (r *rig) crash() {
 	r.t.Helper()
 	r.fs = r.fs.CrashClone(vfs.CrashCloneCfg{})
@@ -293,7 +296,7 @@ func storedItems(t testing.TB, s *storage.Store) map[string]string {
 	return out
 }
 
-// requireItemsFrom wants all that some sources have.
+// requireItemsFrom asserts that the new owner has every item of the given sources.
 func (r *rig) requireItemsFrom(of ...int) {
 	r.t.Helper()
 	own := storedItems(r.t, r.store)

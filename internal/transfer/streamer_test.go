@@ -24,7 +24,7 @@ func bubble(t *testing.T, f func(*testing.T, *rig)) {
 	synctest.Test(t, func(t *testing.T) { f(t, newRig(t)) })
 }
 
-// An error of an earlier pull is no reason why this one isn't done.
+// A new streaming run clears the previous run's last error but keeps the error count.
 func TestOldErrorIsForgotten(t *testing.T) {
 	var all progressStats
 	all.recordError(errors.New("away"))
@@ -40,9 +40,10 @@ func TestStreamRanges(t *testing.T) {
 		r.setWatermarks(r.sources[id(1)], 700, 0)
 		r.setWatermarks(r.sources[id(2)], 600, 0)
 		p := r.streamToEnd()
-		r.requireItemsFrom(1, 2, 3) // what is at one of three only is at none: all are at two
+		r.requireItemsFrom(1, 2, 3) // every item is on two sources, so any two cover all items
 		got := p.Progress()
-		if got.Ranges != 1 || got.Done != 1 || got.Items != 1200 || got.Bytes < 900*2<<10 || got.Bytes > 950*2<<10 || // what both have comes once
+		// Items that both sources have are sent only once.
+		if got.Ranges != 1 || got.Done != 1 || got.Items != 1200 || got.Bytes < 900*2<<10 || got.Bytes > 950*2<<10 ||
 			got.Errors != 0 || got.BytesLeft != 0 || len(got.Sources) != 0 {
 			t.Errorf("progress %+v", got)
 		}
@@ -94,7 +95,8 @@ func TestExistingOwnerFetchesDifferences(t *testing.T) {
 	})
 }
 
-// What a source has come to claim while it was read does not speak of the pages that were read before.
+// The new owner adopts the watermark of a source's first page. A later watermark does not cover the
+// pages that were read before it.
 func TestWatermarkFromFirstPage(t *testing.T) {
 	bubble(t, func(t *testing.T, r *rig) {
 		r.fill()
@@ -109,14 +111,15 @@ func TestWatermarkFromFirstPage(t *testing.T) {
 	})
 }
 
-// The new owner loses power at each page: it goes on where it was, and is complete only when all is there.
+// The new owner crashes at each page in turn. It resumes from its checkpoint and marks the range
+// complete only when it has every item.
 func TestCrashAtEachPage(t *testing.T) {
 	for at, crashed := 1, true; crashed; at++ {
 		crashed = crashAt(t, at, 1)
 	}
 }
 
-// The same when pages are gathered: those that were not merged yet are fetched again.
+// Like TestCrashAtEachPage, but with buffering: pages that were not yet merged are fetched again.
 func TestCrashWhileBuffering(t *testing.T) {
 	for at, crashed := 1, true; crashed; at++ {
 		crashed = crashAt(t, at, 3*MaxPageBytes)
@@ -156,7 +159,7 @@ func crashAt(t *testing.T, at int, saveBytes int64) (crashed bool) {
 	return crashed
 }
 
-// mergeRecorder notes how large the merges of a pull are, in items, and which go the way of many.
+// mergeRecorder records the item count of each merge, separately for regular and bulk merges.
 type mergeRecorder struct {
 	*storage.Store
 	one, many []int
@@ -172,7 +175,8 @@ func (m *mergeRecorder) StartBulkMerge(ctx context.Context, merges []storage.Mer
 	return m.Store.StartBulkMerge(ctx, merges)
 }
 
-// Pages are gathered where there are no clients, and merged as they come where there are some, be it at a source.
+// Without client load, pages are buffered and merged in bulk. With client load, whether local or at
+// a source, each page is merged on arrival.
 func TestBuffering(t *testing.T) {
 	for name, c := range map[string]struct {
 		clients, sources, gathers bool
@@ -208,7 +212,8 @@ func TestBuffering(t *testing.T) {
 	}
 }
 
-// A source that goes in the middle is left for another; one that comes back is gone on with.
+// If a source fails mid-stream, the streamer switches to another. If the source recovers, the
+// streamer resumes from its cursor.
 func TestSourceFailure(t *testing.T) {
 	bubble(t, func(t *testing.T, r *rig) {
 		r.fill()
@@ -248,7 +253,7 @@ func TestSourceFailure(t *testing.T) {
 
 var errStale = errors.New("stale")
 
-// When the ring has changed what was read before counts for nothing, neither in part nor whole.
+// A change of owners discards earlier progress, for both partly and fully read sources.
 func TestStaleInMidPull(t *testing.T) {
 	bubble(t, func(t *testing.T, r *rig) {
 		r.fill()
@@ -273,7 +278,7 @@ func TestStaleInMidPull(t *testing.T) {
 			t.Errorf("%d sources were read from the beginning, want two: old ones and new ones make no quorum", len(begun))
 		}
 	})
-	bubble(t, func(t *testing.T, r *rig) { // but what has not changed is gone on with
+	bubble(t, func(t *testing.T, r *rig) { // progress is kept if the owners are unchanged
 		r.fill()
 		r.meddle = func(from ring.NodeID, _ *pb.PullRangeReply, err *error) {
 			if from != id(1) {
@@ -288,7 +293,8 @@ func TestStaleInMidPull(t *testing.T) {
 	})
 }
 
-// One range is pulled for one origin at a time: what is complete for one is not for another.
+// Completion is tracked per origin epoch: a range that is complete for one origin must be streamed
+// again for another.
 func TestTwoOrigins(t *testing.T) {
 	bubble(t, func(t *testing.T, r *rig) {
 		r.fill()
@@ -309,7 +315,7 @@ func TestHostilePages(t *testing.T) {
 	foreign := &pb.ComparedItem{Key: itemKey(9, storage.AppendRangeKey(nil, itemOf(9, "x"))), State: causal.AppendState(nil, causal.State{})}
 	wide, _ := causal.Mint(causal.Siblings, causal.State{}, 1, 1, causal.Write{Value: make([]byte, MaxPageBytes/2)})
 	large := causal.AppendState(nil, wide)
-	var many []*pb.ComparedItem // all of them such as there may be
+	var many []*pb.ComparedItem // each item is valid on its own
 	for i := range MaxPageItems + 1 {
 		key := itemKey(bucket, storage.AppendRangeKey(nil, itemOf(bucket, fmt.Sprint(i))))
 		many = append(many, &pb.ComparedItem{Key: key, State: causal.AppendState(nil, causal.State{})})
@@ -318,7 +324,7 @@ func TestHostilePages(t *testing.T) {
 	for name, c := range map[string]struct {
 		change func(*pb.PullRangeReply)
 		why    error
-		sealed bool // the checksum stays what it was
+		sealed bool // do not recompute the checksum
 	}{
 		"wrong checksum":       {func(p *pb.PullRangeReply) { p.Items[0].State[0] ^= 1 }, ErrInvalidPage, true},
 		"an item less":         {func(p *pb.PullRangeReply) { p.Items = p.Items[1:] }, ErrInvalidPage, true},
@@ -358,7 +364,7 @@ func TestHostilePages(t *testing.T) {
 	}
 }
 
-// An answer of a kind that this version doesn't know is no empty page.
+// A reply of a type unknown to this version must not be treated as an empty page.
 func TestMismatchedReply(t *testing.T) {
 	bubble(t, func(t *testing.T, r *rig) {
 		r.o.Fetcher = fetcherFunc(func(context.Context, ring.NodeID, uint64, *pb.PullRange) (*pb.PullRangeReply, error) {
@@ -368,7 +374,8 @@ func TestMismatchedReply(t *testing.T) {
 	})
 }
 
-// A source with an item that it can't read does not count; nor one that is being rebuilt, or holds what it can't place.
+// A source does not count toward the required sources if it has a corrupt item, is rebuilding, or
+// holds data of an unknown bucket.
 func TestSourcesThatDoNotCount(t *testing.T) {
 	for name, c := range map[string]struct {
 		harm func(*rig, *storage.Store) error
@@ -386,7 +393,7 @@ func TestSourcesThatDoNotCount(t *testing.T) {
 						return err
 					}
 				}
-				r.requireStuck(ErrDamaged) // a mark in its place is no better
+				r.requireStuck(ErrDamaged) // a quarantined item also disqualifies the source
 				state, err := r.sources[id(2)].Get(ctx, itemOf(bucket, "p3"))
 				if err == nil {
 					_, err = s.Quarantine().Repair(ctx, storage.RepairRequest{Key: itemOf(bucket, "p3"), State: state})
@@ -435,7 +442,7 @@ func TestSourcesThatDoNotCount(t *testing.T) {
 	}
 }
 
-// The own data is a source if this node is an owner, but not while some of it is damaged or it is rebuilt.
+// An owner's local replica counts as a source, except while it has corrupt items or is rebuilding.
 func TestSelfCounts(t *testing.T) {
 	bubble(t, func(t *testing.T, r *rig) {
 		r.fill()
@@ -468,7 +475,8 @@ func TestSelfCounts(t *testing.T) {
 	})
 }
 
-// Where operators have given up what other owners held, those that are left do, be it none.
+// Once an operator has accepted the loss of some replicas, the remaining sources suffice, even if
+// there are none.
 func TestLostReplicas(t *testing.T) {
 	for left := range 2 {
 		bubble(t, func(t *testing.T, r *rig) {

@@ -9,7 +9,8 @@ import (
 	"github.com/starling-db/starling/ring"
 )
 
-// A pull beside clients takes as long as the number of its pages asks for, one without bound no time at all.
+// Under client load, the throttle charges a fixed cost per page. Without a rate limit, streaming is
+// not delayed.
 func TestPagesAreCounted(t *testing.T) {
 	for _, rate := range []int64{0, 50 << 20} {
 		for _, clients := range []bool{false, true} {
