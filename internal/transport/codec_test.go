@@ -48,7 +48,7 @@ func TestCodecBoundsTheFrame(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	// In pieces, as the network brings them.
+	// Split the frame across buffers, as the network would.
 	pieces := mem.BufferSlice{mem.SliceBuffer(b[:10]), mem.SliceBuffer(b[10:])}
 	in := incomingFrame{maxBytes: len(b)}
 	if err := frames.NewCodec().Unmarshal(pieces, &in); err != nil || in.size != len(b) || len(in.frame.Requests) != 1 {

@@ -75,7 +75,8 @@ func TestDifferentClustersRejectEachOther(t *testing.T) {
 	}
 }
 
-// A node that restarts on the same address with another id (an empty disk) is not taken for the old one.
+// A node that restarts at the same address with an empty disk, and thus a new ID, is not mistaken
+// for the old node.
 func TestAddressTakenByAnotherNode(t *testing.T) {
 	n, p, s := pair(t, echo, nil)
 	if _, err := p.Call(t.Context(), peerTwo, ping()); err != nil {
@@ -138,7 +139,7 @@ func TestUnjoinedNodesMayOnlyBootstrap(t *testing.T) {
 	})
 }
 
-// A stream ends when the answering side's cluster changes under it.
+// An open stream ends when the server's cluster incarnation changes.
 func TestServerThatChangesItsCluster(t *testing.T) {
 	var incarnation atomic.Uint64
 	_, p, _ := pair(t, echo, func(_, s *Options) {

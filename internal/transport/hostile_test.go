@@ -18,7 +18,8 @@ import (
 	"google.golang.org/grpc/status"
 )
 
-// rawStream is a request stream with nothing of ours on the calling side; its Hello is exchanged.
+// rawStream opens a request stream with a plain gRPC client instead of a Pool, and completes the
+// Hello handshake.
 func rawStream(t *testing.T, n *memNet, addr string) clientStream {
 	t.Helper()
 	st := rawStreamWithoutHello(t, n, addr)
@@ -138,7 +139,7 @@ func TestSilentCaller(t *testing.T) {
 	})
 }
 
-// A listener that takes connections and never answers, and one that answers with noise.
+// A call fails promptly if the listener accepts the connection but stays silent or sends garbage.
 func TestPeerThatIsNoNode(t *testing.T) {
 	for _, noise := range []string{"", "HTTP/1.1 400 Bad Request\r\n\r\n", "\x00\x00\xff\xff\xff\xff\xff\xff\xff"} {
 		synctest.Test(t, func(t *testing.T) {
@@ -198,15 +199,15 @@ func TestGarbageOnTheListener(t *testing.T) {
 	}
 }
 
-// A message whose length field says 1 GiB, and a true frame of many empty requests: both are refused, and neither costs
-// memory beyond what was sent.
+// A message with a 1 GiB length prefix and a well-formed frame of many empty requests are both
+// rejected, without allocating memory beyond the bytes sent.
 func TestLengthsAreCheckedBeforeAllocating(t *testing.T) {
 	n, p, _ := pair(t, echo, nil)
 	var before, after runtime.MemStats
 	runtime.ReadMemStats(&before)
 	for range 10 {
-		claim(t, n, 1<<30)   // more than a frame may hold: refused
-		claim(t, n, 100<<20) // allowed, but it never comes
+		claim(t, n, 1<<30)   // exceeds the frame limit
+		claim(t, n, 100<<20) // within the limit, but the body is never sent
 	}
 	runtime.ReadMemStats(&after)
 	if grown := after.TotalAlloc - before.TotalAlloc; grown > 32<<20 {
@@ -231,8 +232,8 @@ func TestLengthsAreCheckedBeforeAllocating(t *testing.T) {
 	}
 }
 
-// claim opens a stream by hand and sends the header of a message of so many bytes, then waits until it is refused, or
-// until the server has seen it.
+// claim opens a raw HTTP/2 stream and sends only the length prefix of a message of the given size.
+// It waits until the server has rejected or read the prefix.
 func claim(t *testing.T, n *memNet, size uint32) {
 	t.Helper()
 	c, err := n.dial(t.Context(), "two")

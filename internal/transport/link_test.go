@@ -72,7 +72,7 @@ func TestFramesAreBounded(t *testing.T) {
 	}
 }
 
-// sized is a call that nobody waits for, as if it had so many bytes.
+// sized returns a call with a no-op callback that is accounted as size bytes.
 func sized(size int, deadline time.Time) *call {
 	c := newCall(ping(), deadline, func(*pb.PeerReply, error) {})
 	c.size = size
@@ -90,7 +90,7 @@ func TestQueueIsBoundedInBytes(t *testing.T) {
 	if err := s.submit(sized(1, later)); !errors.As(err, &oe) || oe.Bytes != 5000 {
 		t.Errorf("beyond the budget: %v", err)
 	}
-	s.takeBatch() // what is under way counts as well
+	s.takeBatch() // in-flight calls count toward the limit too
 	if err := s.submit(sized(1, later)); !errors.As(err, &oe) {
 		t.Errorf("beyond the budget: %v", err)
 	}

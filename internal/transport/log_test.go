@@ -17,7 +17,8 @@ func TestLogPositionsAreReported(t *testing.T) {
 		return &pb.PeerRequest{Body: &pb.PeerRequest_Vote{Vote: &pb.VoteItem{Kind: kind}}}
 	}
 	for _, logged := range []*pb.PeerRequest{write(1), vote(pb.VoteKind_VOTE_KIND_PREPARE), vote(pb.VoteKind_VOTE_KIND_ACCEPT)} {
-		synctest.Test(t, func(t *testing.T) { testLogPositionsAreReported(t, logged) }) // however slow the machine is
+		// Fake time tolerates a slow machine.
+		synctest.Test(t, func(t *testing.T) { testLogPositionsAreReported(t, logged) })
 	}
 }
 
@@ -47,10 +48,10 @@ func testLogPositionsAreReported(t *testing.T, logged *pb.PeerRequest) {
 	answer := Handler(func(ctx context.Context, from Peer, batch []*Request) {
 		for _, r := range batch {
 			if r.Message.GetPing() == nil {
-				two.Store(201) // made durable before it is answered
-				one.Store(101) // as the caller's copy is meanwhile
+				two.Store(201) // the server syncs the write before it replies
+				one.Store(101) // meanwhile the caller syncs its own copy
 			}
-			if r.Message.GetVote() != nil { // the first reply counts
+			if r.Message.GetVote() != nil { // takes precedence over echo's reply below
 				r.Reply(&pb.PeerReply{Body: &pb.PeerReply_Vote{Vote: &pb.VoteItemReply{}}})
 			}
 		}
@@ -65,9 +66,9 @@ func testLogPositionsAreReported(t *testing.T, logged *pb.PeerRequest) {
 	}
 	call(ping())
 	expect("1 greets as 11 and remembers 2, 110, 5", "2 greets as 22 and remembers 1, 220, 5", "1 as 11 is at 100", "2 as 22 is at 200")
-	call(ping()) // nothing new
+	call(ping()) // no position has changed
 	call(logged)
-	expect("2 as 22 is at 201", "1 as 11 is at 101") // though nothing else is asked
+	expect("2 as 22 is at 201", "1 as 11 is at 101") // reported without a further request
 	if len(heard) > 0 {
 		t.Errorf("heard %q, too", <-heard)
 	}

@@ -9,8 +9,8 @@ import (
 	"google.golang.org/grpc/test/bufconn"
 )
 
-// memNet is a network in memory whose addresses can be killed (connections break, new ones are refused) and
-// frozen (as a process stopped by SIGSTOP: connections stay, nothing is read or written).
+// memNet is an in-memory network. Killing an address breaks its connections and refuses new ones.
+// Freezing it simulates SIGSTOP: connections stay open, but nothing is read or written.
 type memNet struct {
 	mu    sync.Mutex
 	hosts map[string]*memHost
@@ -22,7 +22,7 @@ type memHost struct {
 	buf   *bufconn.Listener
 	mu    sync.Mutex
 	conns []net.Conn
-	gate  chan struct{} // closed: running
+	gate  chan struct{} // closed unless the host is frozen
 }
 
 func newMemNet() *memNet { return &memNet{hosts: make(map[string]*memHost)} }

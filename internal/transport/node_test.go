@@ -45,7 +45,7 @@ func (f *fakeNode) RecordedPeerLog(id NodeID) *pb.RememberedLog  { return f.reco
 
 func (f *fakeNode) OnHello(id NodeID, process uint64, r *pb.RememberedLog) { f.onHello(id, process, r) }
 
-// options are those of a node on a network in memory, or on TCP if that is nil.
+// options returns the options for a node on the in-memory network n, or on real TCP if n is nil.
 func options(n *memNet, self Identity) Options {
 	f := &fakeNode{
 		self:            func() Identity { return self },
@@ -67,7 +67,7 @@ func options(n *memNet, self Identity) Options {
 	return o
 }
 
-// hello is what a node with this identity says first.
+// hello returns the handshake message that a node with this identity sends.
 func (id Identity) hello(to NodeID, now time.Time) *pb.Hello {
 	o := options(nil, id)
 	return o.newHello(id, to, now)
@@ -98,7 +98,7 @@ func (s *testServer) stop() {
 	s.gs.Stop()
 }
 
-// pair is a pool of node 1 and a server of node 2 at address "two".
+// pair returns a network, a pool for node 1, and a server for node 2 at address "two".
 func pair(t *testing.T, h Handler, change func(client, server *Options)) (*memNet, *Pool, *testServer) {
 	t.Helper()
 	n := newMemNet()
@@ -114,7 +114,8 @@ func pair(t *testing.T, h Handler, change func(client, server *Options)) (*memNe
 
 var peerTwo = Peer{ID: NodeID{2}, Addr: "two"}
 
-// echo answers each request in kind, reads with the item's key as the state.
+// echo answers each request with a reply of the matching type. A read returns the partition key as
+// the state.
 var echo = Handler(func(_ context.Context, _ Peer, batch []*Request) {
 	for _, r := range batch {
 		r.Reply(replyTo(r.Message))

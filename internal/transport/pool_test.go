@@ -197,7 +197,7 @@ func TestNewAddressIsTriedAtOnce(t *testing.T) {
 		if _, err := p.Call(t.Context(), Peer{ID: peerTwo.ID, Addr: "elsewhere"}, ping()); err != nil {
 			t.Error(err)
 		}
-		// The old address does no harm to a stream that stands.
+		// A call with the old address does not disrupt the established stream.
 		if _, err := p.Call(t.Context(), peerTwo, ping()); err != nil {
 			t.Error(err)
 		}

@@ -40,7 +40,8 @@ func TestOtherProcess(t *testing.T) {
 	_, _ = bufio.NewReader(os.Stdin).ReadString('\n')
 }
 
-// The same as in memory, but with a process, signals and the kernel's TCP.
+// TestProcessStoppedAndKilled repeats the in-memory stop and kill tests with a real process,
+// signals and TCP.
 func TestProcessStoppedAndKilled(t *testing.T) {
 	cmd := exec.Command(os.Args[0], "-test.run=^TestOtherProcess$")
 	cmd.Env = append(os.Environ(), processEnv+"=1")

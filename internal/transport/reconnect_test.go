@@ -9,7 +9,7 @@ import (
 	"time"
 )
 
-// Connections are made anew under load, and no call notices.
+// Reconnecting under load does not fail any call.
 func TestRenew(t *testing.T) {
 	n, p, _ := pair(t, echo, nil)
 	ctx, stop := context.WithCancel(t.Context())
@@ -78,7 +78,7 @@ func TestRenewWaitsForCalls(t *testing.T) {
 
 		n.mu.Lock()
 		host := n.hosts["two"]
-		delete(n.hosts, "two") // new connections are refused, those that stand go on
+		delete(n.hosts, "two") // refuse new connections but keep the established ones
 		n.mu.Unlock()
 		p.Reconnect(t.Context())
 		if _, err := p.Call(t.Context(), peerTwo, read("x")); err != nil {

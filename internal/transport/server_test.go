@@ -11,7 +11,7 @@ import (
 	pb "github.com/starling-db/starling/proto/starling/v1"
 )
 
-// reasonOf is the reason of a *PeerError, or else the error's text.
+// reasonOf returns the reason of a *PeerError, or the text of any other error.
 func reasonOf(err error) string {
 	if pe := (*PeerError)(nil); errors.As(err, &pe) {
 		return pe.Err.Reason
@@ -128,7 +128,7 @@ func TestServerShedsBeyondItsBounds(t *testing.T) {
 						got[reasonOf(err)]++
 					})
 				}
-				synctest.Wait() // those shed are answered while the others still wait
+				synctest.Wait() // shed requests are answered while the others are blocked
 				mu.Lock()
 				if got["OVERLOADED"] < 45 || len(got) != 1 {
 					t.Errorf("answers before the release: %v", got)
@@ -136,7 +136,7 @@ func TestServerShedsBeyondItsBounds(t *testing.T) {
 				mu.Unlock()
 				close(release)
 				wg.Wait()
-				synctest.Wait() // places are freed after the replies have left
+				synctest.Wait() // slots are released after the replies are sent
 				if got[""] == 0 || got[""]+got["OVERLOADED"] != 50 {
 					t.Errorf("answers: %v", got)
 				}
@@ -175,7 +175,7 @@ func TestLargeRequestsAndRepliesTakeTheBulkStream(t *testing.T) {
 	}
 }
 
-// Bulk has a connection of its own: while it is stuck, requests pass.
+// Bulk calls use a separate connection, so other requests proceed while they are blocked.
 func TestBulkDoesNotBlockOtherRequests(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		stuck := make(chan struct{})
@@ -244,7 +244,7 @@ func TestClockOffset(t *testing.T) {
 func TestReplyOfAnotherKindIsAnError(t *testing.T) {
 	h := Handler(func(_ context.Context, _ Peer, batch []*Request) {
 		batch[0].Reply(&pb.PeerReply{Body: &pb.PeerReply_Write{}})
-		batch[0].Reply(replyTo(batch[0].Message)) // ignored: it is answered
+		batch[0].Reply(replyTo(batch[0].Message)) // a second reply is ignored
 	})
 	_, p, _ := pair(t, h, nil)
 	if _, err := p.Call(t.Context(), peerTwo, ping()); reasonOf(err) != "INTERNAL" {
@@ -310,7 +310,8 @@ func TestServerCloseGivesUpAtItsDeadline(t *testing.T) {
 	})
 }
 
-// A caller that sends but never reads: the replies that wait for it stay bounded, and Close does not wait for it.
+// If a caller sends requests but never reads, its queued replies stay bounded and it does not block
+// Close.
 func TestCallerThatDoesNotRead(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		h := Handler(func(_ context.Context, _ Peer, batch []*Request) {

@@ -12,7 +12,8 @@ import (
 	pb "github.com/starling-db/starling/proto/starling/v1"
 )
 
-// TestStart: every call that was started ends once, in time, whatever becomes of the peer.
+// TestStart checks that CallAsync invokes each callback exactly once and on time, however the peer
+// behaves.
 func TestStart(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		h := Handler(func(ctx context.Context, from Peer, batch []*Request) {
@@ -78,7 +79,7 @@ func TestStart(t *testing.T) {
 	})
 }
 
-// TestStartFromWithinDone: whoever is told of an outcome may ask again at once.
+// TestStartFromWithinDone checks that a callback may call CallAsync.
 func TestStartFromWithinDone(t *testing.T) {
 	_, p, _ := pair(t, echo, nil)
 	done := make(chan error)
@@ -98,7 +99,8 @@ func TestStartFromWithinDone(t *testing.T) {
 	}
 }
 
-// TestStartAsksForLargeRepliesOnBulk, as Call does.
+// TestStartAsksForLargeRepliesOnBulk checks that CallAsync, like Call, fetches large replies over
+// the bulk stream.
 func TestStartAsksForLargeRepliesOnBulk(t *testing.T) {
 	large := Handler(func(_ context.Context, _ Peer, batch []*Request) {
 		for _, r := range batch {

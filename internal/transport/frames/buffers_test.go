@@ -2,7 +2,7 @@ package frames
 
 import "testing"
 
-// A buffer has the length that is wanted, and comes back however short it was.
+// Get returns a buffer of the requested length, even if it was last used with a shorter one.
 func TestBuffers(t *testing.T) {
 	var p bufferPool
 	for _, test := range []struct{ length, room int }{{0, 1 << 10}, {1, 1 << 10}, {1 << 10, 1 << 10}, {1<<10 + 1, 2 << 10}, {1 << 20, 1 << 20}, {1<<20 + 1, 1<<20 + 1}} {
@@ -18,7 +18,7 @@ func TestBuffers(t *testing.T) {
 		t.Errorf("got %d bytes of 4096", len(*b))
 	}
 	odd := make([]byte, 3000)
-	p.Put(&odd) // not its own: nobody who wants 4096 bytes may get it
+	p.Put(&odd) // a foreign buffer must not be returned for a 4096-byte request
 	for range 3 {
 		if b := p.Get(4096); cap(*b) != 4096 {
 			t.Errorf("got room for %d bytes", cap(*b))

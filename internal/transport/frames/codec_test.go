@@ -67,7 +67,8 @@ func TestWalk(t *testing.T) {
 	}
 }
 
-// received keeps what it is given, as an Incoming must not otherwise.
+// received is an Incoming that records a copy of its input, because it must not retain the
+// original.
 type received struct {
 	b   []byte
 	err error
@@ -80,7 +81,7 @@ func (r *received) Receive(b []byte) error {
 
 func TestCodec(t *testing.T) {
 	c := NewCodec()
-	// Whatever the buffers are that the bytes come in.
+	// The message may be split across buffers.
 	pieces := mem.BufferSlice{mem.SliceBuffer("hello, "), mem.SliceBuffer("world")}
 	var in received
 	if err := c.Unmarshal(pieces, &in); err != nil || string(in.b) != "hello, world" {
@@ -90,7 +91,7 @@ func TestCodec(t *testing.T) {
 	if err := c.Unmarshal(pieces, &in); !errors.Is(err, in.err) {
 		t.Error(err)
 	}
-	// All else is protobuf.
+	// All other types use the standard protobuf encoding.
 	want := &pb.ItemKey{PartitionKey: []byte("p"), SortKey: []byte("s")}
 	measured := SizedMessage{Message: want}
 	out, err := c.Marshal(&measured)
@@ -139,7 +140,7 @@ func TestFrames(t *testing.T) {
 	}
 }
 
-// Frames are filled in order, up to both bounds; what is larger than a frame goes alone.
+// Frames are filled in order, up to the count and byte limits. An oversized message is sent alone.
 func TestFit(t *testing.T) {
 	for _, test := range []struct {
 		waiting      []int
@@ -156,7 +157,7 @@ func TestFit(t *testing.T) {
 	}
 }
 
-// Whatever comes, a walk ends, and what it lets pass has no more fields than it may.
+// WalkFields terminates on any input and never visits more fields than its limit.
 func FuzzWalk(f *testing.F) {
 	for _, m := range []proto.Message{
 		&pb.SessionRequests{Requests: []*pb.SessionRequest{{Id: 1, Body: &pb.SessionRequest_Get{Get: &pb.GetRequest{}}}, {Id: 2}}},
@@ -183,7 +184,7 @@ func FuzzWalk(f *testing.F) {
 	})
 }
 
-// A message that has arrived tells its size, and is decoded as any other.
+// A RawMessage reports its size and decodes like any other message.
 func TestArrived(t *testing.T) {
 	want := &pb.GetRequest{Bucket: strings.Repeat("b", 100_000)}
 	data, err := NewCodec().Marshal(want)
@@ -203,7 +204,8 @@ func TestArrived(t *testing.T) {
 	a.Free()
 }
 
-// A message that leaves is encoded as any other, and its sender is told once, when gRPC has let go of its bytes.
+// A TrackedMessage encodes like any other message. OnRelease is called exactly once, when gRPC
+// releases the buffer.
 func TestLeaving(t *testing.T) {
 	for _, size := range []int{0, 10, 100_000} {
 		m, left := &pb.GetRequest{Bucket: strings.Repeat("b", size)}, 0

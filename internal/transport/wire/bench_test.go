@@ -9,7 +9,7 @@ import (
 	pb "github.com/starling-db/starling/proto/starling/v1"
 )
 
-// samples are frames as most are.
+// samples returns typical frames.
 func samples() map[string]proto.Message {
 	item := &pb.ItemAddress{BucketId: 1 << 60, PartitionKey: []byte("user:1234567890")}
 	key := &pb.ItemKey{PartitionKey: item.PartitionKey}
@@ -70,7 +70,7 @@ func BenchmarkCodec(b *testing.B) {
 				return err
 			}},
 		}
-		if name == "calls" { // their encoder is the generated one
+		if name == "calls" { // SessionRequests has no custom encoder
 			ways = ways[:2]
 		}
 		for _, way := range ways {

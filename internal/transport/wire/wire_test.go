@@ -13,20 +13,22 @@ import (
 	pb "github.com/starling-db/starling/proto/starling/v1"
 )
 
-// kinds are the messages that are decoded here, one that is not, and requests that are encoded here.
+// kinds lists the message types with a custom decoder, one type without, and the request types with
+// a custom encoder.
 var kinds = []proto.Message{
 	&pb.Frame{}, &pb.SessionRequests{}, &pb.SessionReplies{}, &pb.ItemKey{}, &pb.GetRequest{}, &pb.PutRequest{}, &pb.OwnRequest{},
 }
 
 func empty(m proto.Message) proto.Message { return m.ProtoReflect().New().Interface() }
 
-// compareDecoders decodes b as a message of a kind, and returns the message if there is one.
+// compareDecoders checks that the custom and standard decoders agree on b as a message of the given
+// type. It returns the message, or nil if both reject b.
 func compareDecoders(t *testing.T, kind proto.Message, b []byte) proto.Message {
 	t.Helper()
 	got, want := empty(kind), empty(kind)
 	given := bytes.Clone(b)
 	err, wantErr := Unmarshal(given, got), proto.Unmarshal(b, want)
-	for i := range given { // gRPC uses its memory again
+	for i := range given { // simulate gRPC reusing the buffer
 		given[i] = 0xff
 	}
 	if (err == nil) != (wantErr == nil) {
@@ -41,7 +43,8 @@ func compareDecoders(t *testing.T, kind proto.Message, b []byte) proto.Message {
 	return got
 }
 
-// compareEncoders encodes a message. Where it has a map, which has no order, the bytes may be others.
+// compareEncoders checks that the custom and standard encoders produce the same bytes. If maps is
+// set, the bytes need only decode to m, because map order is unspecified.
 func compareEncoders(t *testing.T, m proto.Message, maps bool) {
 	t.Helper()
 	want, err := proto.Marshal(m)
@@ -64,17 +67,17 @@ func compareEncoders(t *testing.T, m proto.Message, maps bool) {
 	}
 }
 
-// fill sets some fields of a message, and with odd some unknown ones.
+// fill sets a random subset of a message's fields. If odd is set, it may also add unknown fields.
 func fill(r *rand.Rand, m protoreflect.Message, depth int, odd bool) {
 	fields := m.Descriptor().Fields()
 	for i := range fields.Len() {
 		f := fields.Get(i)
-		few := f.ContainingOneof() != nil && !f.HasOptionalKeyword() // most oneofs here have many
+		few := f.ContainingOneof() != nil && !f.HasOptionalKeyword() // most oneofs have many cases
 		if f.Message() != nil && depth == 0 || r.IntN(4) == 0 || few && r.IntN(3) > 0 && f.Number() > 11 {
 			continue
 		}
 		switch {
-		case f.IsMap(): // have no order
+		case f.IsMap(): // skipped: the encoding order is unspecified
 		case f.IsList() && f.Message() != nil:
 			for range r.IntN(4) {
 				fill(r, m.Mutable(f).List().AppendMutable().Message(), depth-1, odd)
@@ -162,7 +165,8 @@ func TestByHand(t *testing.T) {
 	}
 }
 
-// Fields of a message share memory, and none can grow into another. Those of two messages share none.
+// The fields of a decoded message share a buffer, but appending to one cannot overwrite another.
+// Separate messages share no memory.
 func TestOwnership(t *testing.T) {
 	in := &pb.Frame{}
 	for range 2 {
@@ -190,7 +194,7 @@ func TestOwnership(t *testing.T) {
 	}
 }
 
-// Messages that can be made, and that no decoder returns.
+// The encoder handles nil messages and bodies, which code can construct but no decoder returns.
 func TestNil(t *testing.T) {
 	for _, m := range []proto.Message{
 		&pb.Frame{Requests: []*pb.PeerRequest{nil, {Body: &pb.PeerRequest_Read{}}, {Body: &pb.PeerRequest_Write{}}, {Body: &pb.PeerRequest_Vote{}}, {Id: 1}}},
@@ -220,7 +224,8 @@ func TestEncodeRefuses(t *testing.T) {
 	}
 }
 
-// FuzzDecode holds the decoders against the generated code, and then the encoders by what was decoded.
+// FuzzDecode compares the custom decoders with the generated code, then compares the encoders on
+// the decoded message.
 func FuzzDecode(f *testing.F) {
 	r := rand.New(rand.NewPCG(3, 4))
 	for i := range 40 {
