@@ -7,7 +7,8 @@ import (
 	"time"
 )
 
-// Each makes every call once, as many at a time as it may, and leaves its goroutines to the pool.
+// ParallelFor makes each call exactly once, at its maximum concurrency, and returns its workers to
+// the pool.
 func TestEach(t *testing.T) {
 	for _, n := range []int{0, 1, parallelForConcurrency, 3*parallelForConcurrency + 1} {
 		synctest.Test(t, func(t *testing.T) {

@@ -10,12 +10,12 @@ import (
 
 type timedKey struct{}
 
-// TestTimed holds a Timed against the context that package context makes, whenever somebody first waits for it.
+// TestTimed compares a LazyContext with context.WithDeadline, varying when Done is first called.
 func TestTimed(t *testing.T) {
 	for _, c := range []struct {
 		name         string
-		parent, due  time.Duration // 0: the parent has none
-		leave, ended time.Duration // when the parent is cancelled, and End called; 0: never
+		parent, due  time.Duration // timeouts; 0 means the parent has no deadline
+		leave, ended time.Duration // when to cancel the parent and the context; 0 means never
 	}{
 		{name: "due", due: time.Second},
 		{name: "the parent is due first", parent: time.Second, due: time.Minute},
@@ -57,7 +57,7 @@ func TestTimed(t *testing.T) {
 					same()
 					time.Sleep(waits)
 					same()
-					child, cancel := context.WithCancel(got) // which waits
+					child, cancel := context.WithCancel(got) // calls got.Done
 					defer cancel()
 					<-child.Done()
 					<-got.Done()

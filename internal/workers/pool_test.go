@@ -13,7 +13,7 @@ import (
 
 func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
 
-// sizes are the workers of a pool, and those that are free.
+// sizes returns the total number of workers and the number of idle ones.
 func (p *Pool) sizes() (count, free int) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -27,7 +27,7 @@ func wantSizes(t *testing.T, p *Pool, count, free int) {
 	}
 }
 
-// run runs n functions at once and waits until all have ended and their workers rest.
+// run runs n functions concurrently and waits until they have returned and their workers are idle.
 func run(p *Pool, n int) {
 	release := make(chan struct{})
 	for range n {
@@ -54,7 +54,7 @@ func TestWorkersAreReused(t *testing.T) {
 	})
 }
 
-// goroutine is the head of the stack's trace, which names the goroutine that asks.
+// goroutine returns the stack trace header, which identifies the calling goroutine.
 func goroutine() string {
 	var b [64]byte
 	head := string(b[:runtime.Stack(b[:], false)])
@@ -66,7 +66,7 @@ func goroutine() string {
 	return head
 }
 
-// What is beyond the bound runs at once all the same, and nothing of it is kept.
+// Functions beyond the worker limit still start immediately, but their goroutines are not retained.
 func TestNoMoreThanMaxAreKept(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		p := New(3, time.Minute)
@@ -94,7 +94,7 @@ func TestIdleWorkersEnd(t *testing.T) {
 		defer p.Close()
 		run(p, 8)
 		wantSizes(t, p, 8, 8)
-		// Two are enough for what comes: they stay, however long it takes, and the six others end.
+		// This load needs only two workers. They stay alive while it lasts, and the other six exit.
 		for range 40 {
 			time.Sleep(idle / 10)
 			run(p, 2)
@@ -102,13 +102,13 @@ func TestIdleWorkersEnd(t *testing.T) {
 		wantSizes(t, p, 2, 2)
 		time.Sleep(3 * idle)
 		wantSizes(t, p, 0, 0)
-		// And all begins anew.
+		// The empty pool grows again.
 		run(p, 4)
 		wantSizes(t, p, 4, 4)
 	})
 }
 
-// A worker that just came to rest stays for idle at least.
+// A worker that has just become idle is kept for at least the idle timeout.
 func TestWorkersStayForAWhile(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		const idle = time.Second
@@ -127,10 +127,10 @@ func TestCloseWaits(t *testing.T) {
 		p := New(2, time.Minute)
 		run(p, 2)
 		var ended atomic.Int32
-		for range 5 { // two on workers, three beside them
+		for range 5 { // two run on pooled workers, three on extra goroutines
 			p.Go(func() {
 				time.Sleep(time.Second)
-				p.Go(func() { // what still runs may ask for more
+				p.Go(func() { // a running function may submit more work during Close
 					time.Sleep(time.Second)
 					ended.Add(1)
 				})
@@ -144,7 +144,7 @@ func TestCloseWaits(t *testing.T) {
 	})
 }
 
-// A function that ends its goroutine, as a failing test does, takes its worker with it, no more.
+// A function that calls runtime.Goexit, as t.Fatal does, terminates only its own worker.
 func TestGoexit(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		p := New(1, time.Minute)
@@ -169,7 +169,7 @@ func TestZeroLimitsKeepNoWorkers(t *testing.T) {
 	}
 }
 
-// Everything runs, once, while workers come and go.
+// Every function runs exactly once while workers start and exit.
 func TestConcurrentGo(t *testing.T) {
 	p := New(4, time.Millisecond)
 	const callers, each = 8, 2000
@@ -180,7 +180,7 @@ func TestConcurrentGo(t *testing.T) {
 			for i := range each {
 				p.Go(func() { ran[c*each+i].Add(1) })
 				if i%500 == 0 {
-					time.Sleep(2 * time.Millisecond) // some workers are ended
+					time.Sleep(2 * time.Millisecond) // let some idle workers exit
 				}
 			}
 		})
@@ -194,7 +194,7 @@ func TestConcurrentGo(t *testing.T) {
 	}
 }
 
-// deep needs more stack than a goroutine begins with.
+// deep recurses to outgrow a goroutine's initial stack.
 //
 //go:noinline
 func deep(n int) byte {
