@@ -49,7 +49,7 @@ func TestElection(t *testing.T) {
 			t.Fatal(err)
 		}
 		expect("n0")
-		time.Sleep(time.Minute) // renewals are no news
+		time.Sleep(time.Minute) // renewals must not produce events
 		won := make(chan *Held, 1)
 		go func() {
 			held, err := elections[1].Campaign(ctx)
@@ -64,7 +64,7 @@ func TestElection(t *testing.T) {
 		}
 		links[0].cut(true)
 		held := <-won
-		for got := range seen { // that nobody leads for a moment may be missed
+		for got := range seen { // the observer may miss the brief period without a leader
 			if got == "n1" {
 				break
 			}
@@ -86,7 +86,7 @@ func TestElection(t *testing.T) {
 	})
 }
 
-// A bucket that exists and is not linear can have no leases.
+// Lease operations reject an existing bucket that is not linearizable.
 func TestOrdinaryBucket(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		l := connect(t, memcluster.Start(t, 1))

@@ -23,7 +23,7 @@ import (
 
 func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
 
-// link is a client's way to a cluster. It can be cut.
+// link is a client that a test can partition from the cluster.
 type link struct {
 	*client.Client
 	cluster *memcluster.Cluster
@@ -90,7 +90,7 @@ func release(t *testing.T, held *Held) {
 	}
 }
 
-// Tokens rise, however the lease before has ended.
+// Fencing tokens increase regardless of how the previous lease ended.
 func TestTokensRise(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		l := connect(t, memcluster.Start(t, 3))
@@ -119,7 +119,7 @@ func TestTokensRise(t *testing.T) {
 		}
 		rises("a release", taken.Token)
 		began := time.Now()
-		held = acquire(t, l, "job") // the one before it expires
+		held = acquire(t, l, "job") // blocks until the previous lease expires
 		rises("an expiry", held.Token())
 		if waited := time.Since(began); waited < DefaultTTL || waited > DefaultTTL+3*time.Second {
 			t.Errorf("a lease that nobody renews is free after %v", waited)
@@ -137,7 +137,7 @@ func TestTokensRise(t *testing.T) {
 	})
 }
 
-// A holder whose node can't be reached has no lease any more when another program gets it.
+// A holder that is partitioned from the cluster loses its lease before another client acquires it.
 func TestHolderThatIsCutOff(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		cluster := memcluster.Start(t, 3)
@@ -161,15 +161,15 @@ func TestHolderThatIsCutOff(t *testing.T) {
 			t.Errorf("the first one has ended with %v", cause)
 		}
 		first.cut(false)
-		time.Sleep(30 * time.Second) // until it is connected
-		// What the first holder does late changes nothing.
+		time.Sleep(30 * time.Second) // wait for the client to reconnect
+		// Late operations by the first holder have no effect.
 		if err := held.Release(); err != nil {
 			t.Error(err)
 		}
 		if err := Release(t.Context(), first.Client, "job", held.Token()); !errors.Is(err, ErrLost) {
 			t.Errorf("a late release: %v", err)
 		}
-		// sent before the lease passed on, and late
+		// Simulate a delayed release that was sent before the lease changed holders.
 		if err := held.store.release(t.Context(), held.info); !errors.Is(err, ErrLost) {
 			t.Errorf("a late release that knows its write: %v", err)
 		}
@@ -215,8 +215,8 @@ func TestLostReplies(t *testing.T) {
 	})
 }
 
-// Programs want the same lease while connections break at random. By their own clocks there are
-// never two holders, and tokens rise.
+// Clients contend for one lease while connections break at random. No two clients ever consider
+// themselves the holder at the same time, and fencing tokens increase.
 func TestNeverTwoHolders(t *testing.T) {
 	long.Test(t)
 	synctest.Test(t, func(t *testing.T) {
@@ -258,7 +258,7 @@ func TestNeverTwoHolders(t *testing.T) {
 						}
 						holders.Add(-1)
 					}
-					_ = held.Release() // it fails for those that are cut off
+					_ = held.Release() // fails if the client is partitioned
 					l.cut(false)
 				}
 			})

@@ -23,7 +23,7 @@ type optionCase struct {
 	t      *testing.T
 	client *client.Client
 	name   string
-	// token is that of the current holder, for the functions that need one.
+	// token is the current holder's fencing token, for the functions that need one.
 	token uint64
 	// found is set if Get or List saw the lease, and notified if OnExtended's function ran.
 	found, notified bool
@@ -51,7 +51,7 @@ func (c *optionCase) keep(h *Held, err error) error {
 
 const holderOptions = "TTL Label Bucket NoWait OnExtended"
 
-// optionFunctions has every function that takes an Option, with the options that it honors.
+// optionFunctions lists every function that takes an Option, with the options that it honors.
 var optionFunctions = map[string]struct {
 	honors   string
 	acquires bool
@@ -103,7 +103,7 @@ func TestOptionMatrix(t *testing.T) {
 		"Label":      {Label("me"), func() bool { return c.holder(DefaultBucket).Label == "me" }},
 		"Bucket":     {Bucket("other"), func() bool { return c.found || c.holder("other").Token != 0 }},
 		"OnExtended": {OnExtended(func(time.Time) { c.notified = true }), func() bool { return c.notified }},
-		"NoWait":     {NoWait(), func() bool { return true }}, // the call meets a holder, and must return
+		"NoWait":     {NoWait(), func() bool { return true }}, // must not block on a held lease
 	}
 	options, functions := declaredOptions(t)
 	if known := slices.Sorted(maps.Keys(samples)); !slices.Equal(known, options) {

@@ -9,7 +9,7 @@ import (
 	"github.com/starling-db/starling/test/memcluster"
 )
 
-// hang makes a node answer no client, although its connections stay open.
+// hang is an interceptor that makes a node unresponsive to clients while its connections stay open.
 func hang(ctx context.Context, _ string, _ any) error {
 	<-ctx.Done()
 	return ctx.Err()
