@@ -16,7 +16,8 @@ import (
 	pb "github.com/starling-db/starling/proto/starling/v1"
 )
 
-// TestUsersWithLimitedPermissions has users try what their rights don't cover, by ways on which others have lost data.
+// TestUsersWithLimitedPermissions checks that users cannot exceed their permissions in ways that
+// have leaked data from other systems.
 func TestUsersWithLimitedPermissions(t *testing.T) {
 	t.Parallel()
 	g := startGuarded(t, asItIs)
@@ -40,9 +41,9 @@ func (g *guarded) bucket(name string) {
 	}
 }
 
-// text is all that a client learns from an answer.
+// text serializes everything a client can see in a response, including error details.
 func text(reply proto.Message, err error) string {
-	raw, _ := proto.Marshal(reply) // it has come as one
+	raw, _ := proto.Marshal(reply) // reply was decoded from the wire, so it can be encoded
 	details, _ := proto.Marshal(status.Convert(err).Proto())
 	return string(raw) + string(details)
 }
@@ -156,7 +157,7 @@ func newRequestID(t *testing.T) []byte {
 	return id[:]
 }
 
-// session is one of a user, for gets of one item.
+// session is a user's session stream, used to read a single item repeatedly.
 type session struct {
 	pb.KV_SessionClient
 	next uint64
@@ -187,11 +188,11 @@ func (s *session) get(bucket string) (codes.Code, error) {
 	return codes.Code(replies.GetReplies()[0].GetError().GetCode()), nil
 }
 
-// revokedWhileOpen takes a right away while a session is open and a scan is under way.
+// revokedWhileOpen revokes a permission while a session is open and a scan is in flight.
 func revokedWhileOpen(t *testing.T, g *guarded) {
 	g.bucket("large")
 	admin := g.kv("admin")
-	for i := range 24 { // more than the connection holds of what is not read
+	for i := range 24 { // more unread data than the connection can buffer
 		if _, err := admin.Put(t.Context(), &pb.PutRequest{Bucket: "large", Key: itemKey(fmt.Sprint(i)), Value: make([]byte, 1<<20)}); err != nil {
 			t.Fatal(err)
 		}
@@ -252,7 +253,8 @@ func expiredWhileOpen(t *testing.T, g *guarded) {
 	}
 }
 
-// tokensOfAnotherBucket brings page tokens and contexts of one bucket to another, which has the same keys.
+// tokensOfAnotherBucket presents the page tokens and causal contexts of one bucket to another
+// bucket with the same keys.
 func tokensOfAnotherBucket(t *testing.T, g *guarded) {
 	g.bucket("theirs")
 	g.bucket("mine")
@@ -299,7 +301,8 @@ func tokensOfAnotherBucket(t *testing.T, g *guarded) {
 	}
 }
 
-// namesake drops a bucket, and makes another one of its name.
+// namesake checks that a grant does not survive dropping a bucket and recreating it under the same
+// name.
 func namesake(t *testing.T, g *guarded) {
 	g.bucket("leased")
 	g.grant(&pb.Grant{To: "tenant", Right: pb.Right_RIGHT_READ, Bucket: "leased"})

@@ -18,14 +18,16 @@ import (
 
 var rewriteArchive = flag.Bool("rewrite-archive", false, "write testdata/archive-1.zip anew: never again once a release writes that format")
 
-// oldArchive is what a whole archive should give, as it is kept beside that.
+// oldArchive holds the expected contents of a golden archive. It is stored with the archive as
+// want.json.
 type oldArchive struct {
 	At     time.Time           `json:"at"`
 	AtThat map[string][]string `json:"atThat"`
 	Latest map[string][]string `json:"latest"`
 }
 
-// TestRestoreOldArchive: an archive that an earlier release wrote is restored as it was then.
+// TestRestoreOldArchive checks that an archive written by an earlier release still restores to the
+// same contents.
 func TestRestoreOldArchive(t *testing.T) {
 	long.Test(t)
 	const file = "testdata/archive-1.zip"
@@ -64,7 +66,8 @@ func TestRestoreOldArchive(t *testing.T) {
 	}
 }
 
-// writeOldArchive writes an archive of siblings, deletes, overwrites and copies of all data.
+// writeOldArchive writes a golden archive that contains siblings, deletes, overwrites and full
+// backups.
 func writeOldArchive(t *testing.T, file string) {
 	var dir, secret string
 	configure := newArchive(t)

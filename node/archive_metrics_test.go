@@ -17,7 +17,8 @@ import (
 	"github.com/starling-db/starling/test/memcluster"
 )
 
-// TestArchiveMetrics takes the archive away and brings it back: alerts go by what /metrics then shows.
+// TestArchiveMetrics checks the metrics that alerts rely on before, during and after an archive
+// outage.
 func TestArchiveMetrics(t *testing.T) {
 	configure := newArchive(t)
 	dir := ""
@@ -58,7 +59,8 @@ func TestArchiveMetrics(t *testing.T) {
 		uploads := figure("uploads_total")
 		put()
 		time.Sleep(5 * time.Minute)
-		if loss := figure("loss_seconds"); loss < 290 || loss > 370 { // an archive hears of times without changes once a minute
+		// Idle nodes advance the archive only once a minute.
+		if loss := figure("loss_seconds"); loss < 290 || loss > 370 {
 			t.Errorf("loss is %v s after 300", loss)
 		}
 		if spool, failed := figure("spool_bytes"), figure("uploads_failed_total"); spool == 0 || failed == 0 || figure("uploads_total") != uploads {

@@ -95,7 +95,7 @@ func TestBatchPutOnlyVersion(t *testing.T) {
 		kv := pb.NewKVClient(dialFirstNode(t, c))
 		time.Sleep(10 * time.Second) // let the new cluster settle
 		for name, test := range map[string]struct {
-			holders []*memcluster.Node // of another version
+			holders []*memcluster.Node // nodes that already hold another version
 			w       *pb.Consistency
 			want    bool
 		}{

@@ -69,7 +69,7 @@ func archiveAndStop(b *testing.B, configure func(int, *config.Config)) testclust
 	return options
 }
 
-// cpu is the time that this process has used.
+// cpu returns the CPU time that this process has used.
 func cpu(b *testing.B) time.Duration {
 	var u syscall.Rusage
 	must(b, syscall.Getrusage(syscall.RUSAGE_SELF, &u))

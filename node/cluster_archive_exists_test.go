@@ -23,8 +23,8 @@ import (
 	"github.com/starling-db/starling/test/memcluster"
 )
 
-// TestExistingLogObjectDropsNoChanges has a node find the names of its log objects taken. Each
-// write must be archived exactly once.
+// TestExistingLogObjectDropsNoChanges makes uploads find that the log object's name already exists.
+// Each write must be archived exactly once.
 func TestExistingLogObjectDropsNoChanges(t *testing.T) {
 	for name, fault := range map[string]func(ctx context.Context, s *store.Store, name string, object io.Reader, size int64) error{
 		"lost response": func(ctx context.Context, s *store.Store, name string, object io.Reader, size int64) error {

@@ -517,8 +517,8 @@ func TestArchiveSlowStoreGetsMetadata(t *testing.T) {
 	})
 }
 
-// TestArchiveProxyNameTaken has a proxy find a damaged object under the name that it is to write.
-// The sender must upload the same changes under the next name.
+// TestArchiveProxyNameTaken makes a proxy find a damaged object under the name that it is asked to
+// write. The sender must upload the same changes under the next name.
 func TestArchiveProxyNameTaken(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := newProxyWorld(t)

@@ -74,7 +74,7 @@ func TestLostLogBeforeADiskRollback(t *testing.T) {
 		must(t, err)
 		return slices.ContainsFunc(report.Problems, func(p maintenance.Problem) bool { return strings.Contains(p.Description, nodeLog) })
 	}
-	// Unlike a restore, this cut does not depend on when the full backups were taken.
+	// Unlike a restore, this replay plan does not depend on when the full backups were taken.
 	replay := func() error {
 		h, err := archivehistory.Read(t.Context(), place.Sub(clusters[0]), secret)
 		must(t, err)

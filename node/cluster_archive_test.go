@@ -20,7 +20,8 @@ import (
 	"github.com/starling-db/starling/test/long"
 )
 
-// newArchive makes an archive in a directory, and returns what tells nodes of it.
+// newArchive initializes an archive in a temporary directory and returns a function that configures
+// a node to use it.
 func newArchive(t testing.TB) func(int, *config.Config) {
 	t.Helper()
 	dir, file := t.TempDir(), filepath.Join(t.TempDir(), "key")
@@ -33,7 +34,7 @@ func newArchive(t testing.TB) func(int, *config.Config) {
 	must(t, err)
 	return func(_ int, c *config.Config) {
 		c.Archive, c.ArchiveKey, c.ArchiveInterval = dir, file, 200*time.Millisecond
-		c.RequestTimeout = 2 * time.Second // rounds wait for so long
+		c.RequestTimeout = 2 * time.Second // watermark rounds wait out this timeout
 	}
 }
 
@@ -68,7 +69,8 @@ func (c *cluster) archive(at int) *pb.DescribeArchiveResponse {
 	return resp
 }
 
-// archived waits until the archive has everything up to now, and returns that second.
+// archived waits until the archive covers all writes made before the call. It returns the time of
+// the call, truncated to a second.
 func (c *cluster) archived(at int) time.Time {
 	c.t.Helper()
 	now := time.Now()
@@ -76,8 +78,8 @@ func (c *cluster) archived(at int) time.Time {
 	return now.Truncate(time.Second)
 }
 
-// soon is Eventually for conditions that depend on the archive. Idle nodes advance the archive only
-// once a minute, so soon issues invisible writes while it waits.
+// soon is like Eventually, for conditions that depend on the archive. Idle nodes advance the
+// archive only once a minute, so it writes items that expire immediately while it waits.
 func (c *cluster) soon(what string, done func() bool) {
 	c.t.Helper()
 	var wrote time.Time
@@ -85,7 +87,7 @@ func (c *cluster) soon(what string, done func() bool) {
 		for i := 0; i < c.Size() && time.Since(wrote) > time.Second; i++ {
 			if c.Node(i) != nil {
 				wrote = time.Now()
-				// Whether that succeeds does not matter: it is done again.
+				// Errors are ignored because the write is repeated.
 				_, _ = c.tryPut(i, &pb.PutRequest{Key: key("soon", ""), Ttl: &pb.TimeToLive{Kind: &pb.TimeToLive_Ms{Ms: 1}}, RequestId: requestID()})
 			}
 		}
@@ -93,7 +95,7 @@ func (c *cluster) soon(what string, done func() bool) {
 	})
 }
 
-// restored restores a bucket as it was at a time, and waits until it is open.
+// restored runs a bucket restore and waits until the bucket is usable on all running nodes.
 func (c *cluster) restored(at int, req *pb.RestoreBucketRequest) *pb.RestoreBucketResponse {
 	c.t.Helper()
 	req.Apply = true
@@ -119,7 +121,7 @@ func (c *cluster) restored(at int, req *pb.RestoreBucketRequest) *pb.RestoreBuck
 	return resp
 }
 
-// contents are the values of all items of a bucket, by partition key.
+// contents scans a bucket and returns the values of all items by partition key.
 func (c *cluster) contents(at int, bucket string) map[string][]string {
 	c.t.Helper()
 	out := map[string][]string{}
@@ -146,11 +148,12 @@ func (c *cluster) wantContents(at int, bucket string, want map[string][]string) 
 	}
 }
 
-// TestRestoreToASecond: what a bad deploy has deleted and changed is back under another name, as it was.
+// TestRestoreToASecond checks point-in-time restore: items that a bad deploy deleted or overwrote
+// are restored into a new bucket with their earlier values.
 func TestRestoreToASecond(t *testing.T) {
 	c := besideOthers(t, testcluster.Options{Configure: newArchive(t)})
 	c.archiving(true)
-	c.archived(0) // the first second is not exact
+	c.archived(0) // the first archived second cannot be restored exactly
 	c.createBucket(&pb.Bucket{Name: "carts"})
 	want := map[string][]string{}
 	contexts := map[string][]byte{}

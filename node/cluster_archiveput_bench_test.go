@@ -23,7 +23,7 @@ func BenchmarkArchivedPut(b *testing.B) {
 		}}), b}
 	c.archiving(true)
 	c.createBucket(&pb.Bucket{Name: "carts", N: 3})
-	c.archived(0) // the first base is done, too
+	c.archived(0) // the first full backup has also finished
 	var next atomic.Int64
 	b.SetParallelism(32)
 	b.ResetTimer()

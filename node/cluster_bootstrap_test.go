@@ -11,7 +11,7 @@ import (
 	"github.com/starling-db/starling/test/long"
 )
 
-// clusterIDs are the ids that the running nodes name, without doubles.
+// clusterIDs returns the distinct cluster IDs that the running nodes report.
 func (c *cluster) clusterIDs() (ids []string) {
 	c.t.Helper()
 	for i := range c.Size() {
@@ -29,8 +29,8 @@ func (c *cluster) clusterIDs() (ids []string) {
 	return ids
 }
 
-// Nodes that start at different times wait for the founder, say so, and found one cluster, which outlives a crash of
-// all of them.
+// Nodes that start at different times report that they are waiting for the bootstrap node, and then
+// form a single cluster that survives a crash of all nodes.
 func TestBootstrap(t *testing.T) {
 	c := besideOthers(t, testcluster.Options{Configure: steady, DeferredNodes: []int{0, 3}, NoWait: true})
 	for _, i := range []int{1, 2, 4} {
@@ -39,7 +39,7 @@ func TestBootstrap(t *testing.T) {
 		wantReason(t, "a put before there is a cluster", err, pb.Reason_REASON_NOT_READY)
 	}
 	c.Start(0)
-	c.Crash(1) // in the middle of it, perhaps
+	c.Crash(1) // possibly during bootstrap
 	c.Start(3)
 	c.Start(1)
 	c.WaitReady()
@@ -62,8 +62,8 @@ func TestBootstrap(t *testing.T) {
 	c.want(4, "", key("kept", ""), "kept")
 }
 
-// A node that comes back with an empty disk is refused by its name, be it the founder: it neither joins nor founds
-// a cluster of its own, and the others say why.
+// A node that restarts with an empty disk is rejected because its name is taken, even if it is the
+// bootstrap node. It neither joins nor bootstraps a new cluster, and its peers log the reason.
 func TestEmptyDisk(t *testing.T) {
 	long.Test(t)
 	c := besideOthers(t, testcluster.Options{})
@@ -98,8 +98,8 @@ func TestEmptyDisk(t *testing.T) {
 	}
 }
 
-// A node that restarts while all others are away looks for them for a while, then serves what it can alone: sloppy
-// writes at W=1, which reach their owners later.
+// A node that restarts while all peers are down first tries to reach them, and then serves sloppy
+// writes at W=1 alone. The writes reach their owners later.
 func TestRestartAlone(t *testing.T) {
 	long.Test(t)
 	c := besideOthers(t, testcluster.Options{})

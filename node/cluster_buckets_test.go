@@ -11,7 +11,8 @@ import (
 	"github.com/starling-db/starling/storage"
 )
 
-// Buckets are made, changed, listed and dropped through any node, and a node that was away learns of it.
+// Buckets can be created, altered, listed and dropped through any node, and a node that was down
+// catches up.
 func TestBuckets(t *testing.T) {
 	c := besideOthers(t, testcluster.Options{Configure: steady})
 	ctx, cancel := context.WithTimeout(context.Background(), testcluster.DefaultTimeout)
@@ -62,7 +63,8 @@ func refusedBuckets(ctx context.Context, c *cluster) {
 	wantReason(c.t, "a drop of the default bucket", err, pb.Reason_REASON_INVALID_ARGUMENT)
 }
 
-// dropWhileAway drops the bucket, makes it anew and makes another, while one node is down.
+// dropWhileAway drops and recreates the bucket, and creates a second bucket, while one node is
+// down.
 func dropWhileAway(ctx context.Context, c *cluster, first *pb.Bucket) {
 	c.t.Helper()
 	k := key("swift", "s")
@@ -70,7 +72,7 @@ func dropWhileAway(ctx context.Context, c *cluster, first *pb.Bucket) {
 	const away = 4
 	c.lose(away)
 	c.put(0, &pb.PutRequest{Bucket: "birds", Key: key("hint", ""), Value: []byte("a hint for the node that is away"), Options: &pb.WriteOptions{W: quorum}})
-	c.Eventually("the bucket is dropped", func() bool { // a busy majority may take too long, and the drop take effect all the same
+	c.Eventually("the bucket is dropped", func() bool { // a timed-out drop may still apply
 		_, err := c.Admin(1).DropBucket(ctx, &pb.DropBucketRequest{Name: "birds"})
 		return err == nil || reasonOf(err) == "UNKNOWN_BUCKET"
 	})
@@ -93,7 +95,7 @@ func dropWhileAway(ctx context.Context, c *cluster, first *pb.Bucket) {
 		c.want(i, "birds", k)
 		c.want(i, "bats", k, "new")
 	}
-	for i := range c.Size() { // a write that was on its way at the drop is removed when its time is up
+	for i := range c.Size() { // writes in flight during the drop are removed after their timeout
 		c.Eventually(c.Name(i)+" holds nothing of the bucket that was dropped", func() bool { return holdsNothing(c.Node(i).Store(), first.GetId()) })
 	}
 	c.stopAll()

@@ -15,7 +15,8 @@ import (
 	"github.com/starling-db/starling/ring"
 )
 
-// ownRequest is what a client asks of one node, as that node sees the ring.
+// ownRequest builds the request that a client-coordinated read sends to a node, using that node's
+// view of the ring.
 func (c *cluster) ownRequest(at int, bucket string, k *pb.ItemKey) *pb.OwnRequest {
 	b, e, id := c.bucket(at, bucket), c.Node(at).Ring(), c.ID(at)
 	column := e.Column(b.GetId(), int(b.GetN()))
@@ -24,7 +25,7 @@ func (c *cluster) ownRequest(at int, bucket string, k *pb.ItemKey) *pb.OwnReques
 	}
 }
 
-// own asks a node for its copy. ok is false where it leaves the answer to a get.
+// own reads a node's local replica. ok is false if the node tells the client to fall back to Get.
 func (c *cluster) own(at int, req *pb.OwnRequest) (reply *pb.OwnReply, ok bool) {
 	c.t.Helper()
 	s := c.session(at)
@@ -40,7 +41,8 @@ func (c *cluster) own(at int, req *pb.OwnRequest) (reply *pb.OwnReply, ok bool) 
 	return r.GetOwn(), true
 }
 
-// refusesOwn checks that a node leaves the answer to a get when something of the request is changed.
+// refusesOwn applies change to a copy of req and checks that the node tells the client to fall back
+// to Get.
 func (c *cluster) refusesOwn(at int, req *pb.OwnRequest, what string, change func(*pb.OwnRequest)) {
 	c.t.Helper()
 	other := proto.CloneOf(req)
@@ -50,7 +52,8 @@ func (c *cluster) refusesOwn(at int, req *pb.OwnRequest, what string, change fun
 	}
 }
 
-// TestClientCoordinatedReads has nodes asked for their own copies, by clients that plan as they do and by others.
+// TestClientCoordinatedReads reads local replicas with requests that match the node's read plan and
+// with requests that do not.
 func TestClientCoordinatedReads(t *testing.T) {
 	c := besideOthers(t, testcluster.Options{ManualMoves: true, Configure: func(i int, cfg *config.Config) { steady(i, cfg); fewPartitions(i, cfg) }})
 	e := c.Node(0).Ring()
@@ -159,7 +162,8 @@ func TestClientCoordinatedReadAfterDiskRollback(t *testing.T) {
 	c.refusesOwn(0, req, "for the digest while it rebuilds", func(r *pb.OwnRequest) { r.DigestOnly = true })
 }
 
-// TestClientCoordinatedReadOfLargeItem goes by itself, out of the way of others.
+// TestClientCoordinatedReadOfLargeItem checks that a large item must be fetched with a separate
+// Get, so that it does not delay other calls on the session.
 func TestClientCoordinatedReadOfLargeItem(t *testing.T) {
 	c := besideOthers(t, testcluster.Options{Nodes: 1})
 	k := key("large", "")

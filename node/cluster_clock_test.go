@@ -11,7 +11,8 @@ import (
 	"github.com/starling-db/starling/test/long"
 )
 
-// reasonNotReady is what a node says of itself when it takes no requests; empty when it does.
+// reasonNotReady returns the reason that a node reports for not serving requests, or "" if it is
+// ready.
 func (c *cluster) reasonNotReady(i int) string {
 	st, err := c.Status(i)
 	if err != nil {
@@ -25,8 +26,9 @@ func (c *cluster) reasonNotReady(i int) string {
 	return "it does not know itself"
 }
 
-// A node whose clock is off, from its start on or from one moment to the next, says so and takes no requests; the
-// others go on by their own clocks, and it serves again when its clock is set right.
+// A node whose clock is skewed, either at startup or after a jump, reports the skew and rejects
+// requests. The other nodes' timestamps are unaffected, and the node serves again once its clock is
+// corrected.
 func TestClockSkew(t *testing.T) {
 	long.Test(t)
 	c := besideOthers(t, testcluster.Options{Configure: func(_ int, cfg *config.Config) { cfg.RepairInterval = 200 * time.Millisecond }})
@@ -35,7 +37,7 @@ func TestClockSkew(t *testing.T) {
 		name    string
 		off     time.Duration
 		restart bool // starts with the wrong clock
-		again   bool // starts once more with the right one
+		again   bool // restarts after the clock is corrected
 	}{
 		{"an hour ahead, at once", time.Hour, false, false},
 		{"an hour ahead, from the start", time.Hour, true, false},
@@ -79,7 +81,7 @@ func TestClockSkew(t *testing.T) {
 				}
 			}
 			if test.again {
-				time.Sleep(time.Second) // it must lead no rounds of repair either, which are dated
+				time.Sleep(time.Second) // it must not lead (timestamped) watermark rounds either
 				c.Crash(wrong)
 			}
 			c.SetClock(wrong, 0)
@@ -95,7 +97,7 @@ func TestClockSkew(t *testing.T) {
 	}
 }
 
-// A clock that is off by more than the network is slow is noticed however slow that is.
+// Clock skew that exceeds the network latency is detected, even on a high-latency link.
 func TestClockOffFarAway(t *testing.T) {
 	long.Test(t)
 	c := besideOthers(t, testcluster.Options{Nodes: 3})
@@ -116,7 +118,8 @@ func (c *cluster) farFromOthers(node int, d time.Duration) {
 	}
 }
 
-// refusesWrites waits until a node says that its clock is off. It must take no write before.
+// refusesWrites waits until a node reports clock skew, and fails the test if the node accepts a
+// write in the meantime.
 func (c *cluster) refusesWrites(node int) {
 	c.t.Helper()
 	c.Eventually("the node says that its clock is off", func() bool {

@@ -19,7 +19,8 @@ import (
 // longCalls gives calls the time that they need on a busy machine.
 var longCalls = client.DefaultCallTimeout(testcluster.DefaultTimeout)
 
-// Writes with conditions take effect if the item is as they want it, and else say what is there.
+// A conditional write applies if its condition holds. Otherwise its error reports the current
+// value.
 func TestConditions(t *testing.T) {
 	c := besideOthers(t, testcluster.Options{Nodes: 3})
 	cl, ctx := c.Client(longCalls), t.Context()
@@ -42,7 +43,7 @@ func TestConditions(t *testing.T) {
 	for _, step := range []struct {
 		name    string
 		err     error
-		present string // if it is refused; empty: nothing is there
+		present string // the value reported with a rejection; empty for none
 		refused bool
 	}{
 		{"absent, and is there", put("x", client.IfAbsent()), "free", true},
@@ -90,7 +91,8 @@ func TestConditions(t *testing.T) {
 	}
 }
 
-// Callers by way of all nodes add to a number and update another item. Nothing gets lost, and whole pages show it.
+// Concurrent callers increment one item with Add and another with Update, through all nodes. No
+// update is lost, and a query returns both totals.
 func TestManyChanges(t *testing.T) {
 	c := besideOthers(t, testcluster.Options{Nodes: 3})
 	cl, ctx := c.Client(longCalls), t.Context()
@@ -129,7 +131,7 @@ func TestManyChanges(t *testing.T) {
 		}
 		told[added.Number] = true
 	}
-	if !told[callers*each] { // nobody writes after the last addition
+	if !told[callers*each] { // no write follows the last increment
 		t.Errorf("no caller was told the last sum, %d", callers*each)
 	}
 	seen := 0
@@ -149,7 +151,7 @@ func TestManyChanges(t *testing.T) {
 	}
 }
 
-// increase adds 1 to an item by reading and writing it.
+// increase increments an item with a read-modify-write.
 func increase(ctx context.Context, cl *client.Client, key client.Key) error {
 	_, err := cl.Update(ctx, "counts", key, func(current *client.Result) ([]byte, error) {
 		value, err := current.Value()
@@ -165,7 +167,7 @@ func increase(ctx context.Context, cl *client.Client, key client.Key) error {
 	return err
 }
 
-// An Update of an item that was never written does not replace what others write before it: it begins anew.
+// An Update of an absent item retries instead of overwriting a concurrent first write.
 func TestUpdateOfAbsentItem(t *testing.T) {
 	c := besideOthers(t, testcluster.Options{Nodes: 3})
 	cl, ctx := c.Client(longCalls), t.Context()
@@ -192,7 +194,7 @@ func TestUpdateOfAbsentItem(t *testing.T) {
 	}
 }
 
-// untilCompared reads an item until the client asks its owners itself.
+// untilCompared reads an item until the client uses a client-coordinated read.
 func (c *cluster) untilCompared(cl *client.Client, bucket string, key client.Key) {
 	c.t.Helper()
 	c.Eventually("the client asks owners itself", func() bool {
@@ -202,7 +204,8 @@ func (c *cluster) untilCompared(cl *client.Client, bucket string, key client.Key
 	})
 }
 
-// Levels that a linear bucket does not have are rejected each time, also when the client could compare copies itself.
+// A linearizable bucket always rejects unsupported consistency levels, even when the client could
+// coordinate the read.
 func TestLevelsOfALinearBucket(t *testing.T) {
 	c := besideOthers(t, testcluster.Options{Nodes: 3})
 	cl, ctx, key := c.Client(), t.Context(), client.NewKey("k", "")

@@ -11,7 +11,7 @@ import (
 	"github.com/starling-db/starling/ring"
 )
 
-// reweighted begins a move to a layout in which one member has twice the weight.
+// reweighted returns the joint epoch of a rebalance that doubles one member's weight.
 func (c *cluster) reweighted(from *ring.Epoch, heavy int) *ring.Epoch {
 	c.t.Helper()
 	in := ring.PlanInput{Partitions: from.Base.Partitions(), Replicas: 3, Version: from.Base.Version() + 1, Previous: from.Base}
@@ -39,7 +39,7 @@ func (c *cluster) propose(at int, e *ring.Epoch) error {
 	return err
 }
 
-// holds waits until a node knows an epoch as the newest.
+// holds waits until e is a node's latest epoch.
 func (c *cluster) holds(at int, e *ring.Epoch) {
 	c.t.Helper()
 	want := ring.AppendEpoch(nil, e)

@@ -18,7 +18,7 @@ func TestPartitionedDatacenters(t *testing.T) {
 	c := besideOthers(t, testcluster.Options{Nodes: 6, Configure: func(i int, c *config.Config) {
 		c.Zone = []string{"eu/1", "us/1", "eu/2", "us/2", "eu/3", "us/3"}[i]
 	}})
-	const eu, us = 0, 1 // and every other node
+	const eu, us = 0, 1 // even nodes are in eu, odd nodes in us
 	local, each := level(pb.Level_LEVEL_LOCAL_QUORUM), level(pb.Level_LEVEL_EACH_QUORUM)
 	c.createBucket(&pb.Bucket{Name: "far", N: 6, R: local, W: local})
 	put := func(at int, name string, w *pb.Consistency, patience time.Duration) error {
@@ -63,7 +63,8 @@ func TestPartitionedDatacenters(t *testing.T) {
 		}
 	}
 	c.Eventually("a refusal says that nobody is left in us", func() bool {
-		info := infoOf(put(eu, "each", each, time.Second)) // a node that is cut off is waited for until it is known to be
+		// The put times out until the failure detector notices the partition.
+		info := infoOf(put(eu, "each", each, time.Second))
 		m := info.GetMetadata()
 		return info.GetReason() == "QUORUM_UNAVAILABLE" && m["datacenter"] == "us" && m["required"] == "2" && m["live"] == "0"
 	})

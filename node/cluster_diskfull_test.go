@@ -13,8 +13,8 @@ import (
 	"github.com/starling-db/starling/test/long"
 )
 
-// A node whose disk is nearly full serves reads, passes writes on to nodes that have room, and is caught up when it has
-// room itself. Only when no node has any is a write refused, and that says why.
+// A node whose disk is nearly full serves reads, forwards writes to nodes with free space, and
+// catches up once it has space again. Writes fail, with DISK_FULL, only when all disks are full.
 func TestFullDisks(t *testing.T) {
 	long.Test(t)
 	const reserve, room = 64 << 20, 1 << 30
@@ -48,7 +48,7 @@ func TestFullDisks(t *testing.T) {
 	for i := 1; i <= 10; i++ {
 		c.put(full, &pb.PutRequest{Key: k(i), Value: []byte("x"), Options: strict})
 	}
-	// All three copies are there at once: a fallback stands in for the owner that is full.
+	// The write still reaches three replicas, because a fallback replaces the full owner.
 	resp := c.put(full, &pb.PutRequest{Key: k(11), Value: []byte("x"), Options: &pb.WriteOptions{W: all}})
 	if resp.GetFallbacks() != 1 {
 		t.Errorf("%d fallbacks stood in, want 1", resp.GetFallbacks())

@@ -38,7 +38,7 @@ func TestExpiry(t *testing.T) {
 }
 
 const (
-	// shortTTL is long enough to write a few items and see them, long enough for a machine that does much else.
+	// shortTTL leaves enough time to write and read a few items, even on a busy machine.
 	shortTTL = 1500 * time.Millisecond
 	longTTL  = time.Hour
 )
@@ -49,12 +49,13 @@ func ttl(d time.Duration) *pb.TimeToLive {
 
 func noTTL() *pb.TimeToLive { return &pb.TimeToLive{Kind: &pb.TimeToLive_None{None: true}} }
 
-// allOwners has a write wait for every owner of its item, so that whichever node is asked next knows of it.
+// allOwners returns options that make a write wait for every owner, so that a later read on any
+// node sees it.
 func allOwners() *pb.WriteOptions {
 	return &pb.WriteOptions{W: all, Mode: pb.QuorumMode_QUORUM_MODE_STRICT}
 }
 
-// putFor writes a value on all owners of an item and checks that its expiry is counted from its date.
+// putFor writes a value with TTL d to all owners and checks that it expires d after its timestamp.
 func (c *cluster) putFor(at int, d time.Duration, req *pb.PutRequest) *pb.PutResponse {
 	c.t.Helper()
 	req.Ttl, req.Options = ttl(d), allOwners()
@@ -65,17 +66,18 @@ func (c *cluster) putFor(at int, d time.Duration, req *pb.PutRequest) *pb.PutRes
 	return resp
 }
 
-// outlive waits until a write has expired by every clock.
+// outlive waits until a write has expired on every node's clock.
 func (c *cluster) outlive(resp *pb.PutResponse) {
 	time.Sleep(time.Until(time.UnixMilli(resp.GetExpiresAtMs()).Add(time.Millisecond)))
 }
 
-// still says whether a write has not expired by any clock; a test whose machine was too slow must not complain.
+// still reports whether a write is still unexpired on every node's clock. Tests use it to skip
+// assertions when the machine was too slow.
 func still(resp *pb.PutResponse) bool {
 	return time.Until(time.UnixMilli(resp.GetExpiresAtMs())) > 100*time.Millisecond
 }
 
-// scanned are the sort keys of a whole bucket, sorted.
+// scanned scans a bucket and returns its sort keys in sorted order.
 func (c *cluster) scanned(at int, bucket string, keysOnly bool) []string {
 	c.t.Helper()
 	ctx, cancel := context.WithTimeout(context.Background(), callTimeout)
@@ -100,7 +102,7 @@ func (c *cluster) scanned(at int, bucket string, keysOnly bool) []string {
 	}
 }
 
-// queried are the sort keys of one partition key, page by page.
+// queried pages through a query and returns the sort keys and the number of pages.
 func (c *cluster) queried(at int, req *pb.QueryRequest) (keys []string, pages int) {
 	c.t.Helper()
 	ctx, cancel := context.WithTimeout(context.Background(), callTimeout)
@@ -177,7 +179,8 @@ func deleteOfExpired(c *cluster) {
 	c.want(4, "", k)
 }
 
-// An expired sibling is no sibling to readers, whose context still covers it; a tombstone beside it makes no live item.
+// An expired sibling is hidden from readers, but their causal context still covers it. An item with
+// only a tombstone and an expired sibling is absent.
 func siblingExpires(c *cluster) {
 	k := key("expired-sibling", "")
 	c.put(0, &pb.PutRequest{Key: k, Value: []byte("stays"), Options: allOwners()})
@@ -197,7 +200,7 @@ func siblingExpires(c *cluster) {
 	c.want(2, "", k)
 }
 
-// What an expired value replaced does not come back.
+// The expiry of a value does not resurrect the value that it overwrote.
 func lastWriteExpires(c *cluster) {
 	const bucket = "expiry-lww"
 	c.createBucket(&pb.Bucket{Name: bucket, Conflict: pb.ConflictPolicy_CONFLICT_POLICY_LWW})
@@ -211,7 +214,7 @@ func lastWriteExpires(c *cluster) {
 	c.want(3, bucket, k, "new")
 }
 
-// Every fourth of many items lives; a page of them is full of these.
+// Three of every four items expire. Only live items count toward a page's limit.
 func pagesBesideExpired(c *cluster) {
 	ctx, cancel := context.WithTimeout(context.Background(), callTimeout)
 	defer cancel()
@@ -258,7 +261,7 @@ func retryKeepsExpiry(c *cluster) {
 	}
 }
 
-// What a put does not say its bucket says, at the time of the put.
+// A put without a TTL uses the bucket's default TTL at the time of the put.
 func bucketExpiry(c *cluster) {
 	ctx, cancel := context.WithTimeout(context.Background(), callTimeout)
 	defer cancel()
@@ -299,7 +302,7 @@ func bucketExpiry(c *cluster) {
 	wantReason(c.t, "a bucket that is there with another time to live", err, pb.Reason_REASON_BUCKET_EXISTS)
 }
 
-// What can't be a time to live is refused, and nothing is written.
+// An invalid TTL is rejected, and nothing is written.
 func refusedExpiry(c *cluster) {
 	ctx, cancel := context.WithTimeout(context.Background(), callTimeout)
 	defer cancel()

@@ -13,8 +13,9 @@ import (
 	"github.com/starling-db/starling/test/long"
 )
 
-// The link between two nodes is cut while all others relay that both live. Gossip has nothing to say, but requests do:
-// each goes round the other, its part is taken by a stand-in, and when the link is whole all is handed over.
+// Two nodes are partitioned from each other, but gossip relayed by the others keeps both alive.
+// Only requests reveal the partition: writes go to a fallback instead of the unreachable owner, and
+// hinted handoff delivers them after the partition heals.
 func TestPartitionBetweenTwoNodes(t *testing.T) {
 	long.Test(t)
 	c := besideOthers(t, testcluster.Options{})
@@ -75,8 +76,9 @@ func TestSlowOwnersAreWaitedFor(t *testing.T) {
 	c.want(others[1], "", k, "patience")
 }
 
-// Stand-ins without room for hints refuse to be one. A sloppy write that can't do without is refused, or unknown, never
-// acknowledged; one that can, and strict ones, go on, and the owner that was away gets all of them.
+// A fallback whose hint budget is exhausted rejects writes. A sloppy write that needs a fallback is
+// never acknowledged: it is rejected or its outcome is unknown. Other sloppy writes and strict
+// writes succeed, and reach the down owner when it returns.
 func TestHintBudgetsAreSpent(t *testing.T) {
 	long.Test(t)
 	c := newCluster(t, testcluster.Options{Configure: func(_ int, cfg *config.Config) {
@@ -104,8 +106,8 @@ func TestHintBudgetsAreSpent(t *testing.T) {
 	c.checkDisks(k("sloppy"), k("strict"))
 }
 
-// Limits are those of the node that takes a request in. A replica with smaller ones takes what another has accepted:
-// otherwise the copy could never be made.
+// Limits are enforced by the node that receives a request. A replica with lower limits must store a
+// write that another node accepted, or the write could never be fully replicated.
 func TestReplicasWithSmallerLimits(t *testing.T) {
 	long.Test(t)
 	const large = 512 << 10

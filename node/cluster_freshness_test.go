@@ -23,20 +23,20 @@ var (
 	freshnessSeed = flag.Uint64("seed", 1, "seed of TestFreshness")
 )
 
-// Sizes of TestFreshness.
+// Parameters of TestFreshness.
 const (
 	freshWriters   = 12
 	freshReaders   = 12
-	freshTimeout   = time.Second // of one try of an operation
-	freshTries     = 3           // of a write whose outcome is unknown
-	writesPerItem  = 60          // then the writer goes on with a new item: pasts grow with overwrites
+	freshTimeout   = time.Second // per attempt
+	freshTries     = 3           // maximum attempts per write
+	writesPerItem  = 60          // limits the causal history, which grows with overwrites
 	freshMaxOffset = 100 * time.Millisecond
 )
 
-// TestFreshness: with strict quorums and R+W>N a read that starts after a write was acknowledged shows that write or
-// a successor, a read never goes back behind what an earlier one showed, and a write that was refused is never seen;
-// while links are cut and delayed, clocks are off within their bound, and nodes crash and come back. Siblings are
-// allowed where a writer did not know what had become of its write.
+// TestFreshness checks three invariants of strict quorums with R+W>N: a read that starts after a
+// write was acknowledged returns that write or a successor, reads are monotonic, and a rejected
+// write is never visible. It injects partitions, latency, crashes and clock skew within the maximum
+// offset. Siblings are allowed after a write with an unknown outcome.
 func TestFreshness(t *testing.T) {
 	long.Test(t)
 	ops := *freshnessOps
@@ -72,7 +72,7 @@ func TestFreshness(t *testing.T) {
 	f.finalCheck(t)
 }
 
-// freshItem is one item and what is known of it.
+// freshItem is an item's key and its operation history.
 type freshItem struct {
 	key     *pb.ItemKey
 	history *history
@@ -89,7 +89,7 @@ type freshness struct {
 	items []atomic.Pointer[freshItem]
 
 	mu   sync.Mutex
-	old  []*freshItem // those that no writer is at any more
+	old  []*freshItem // items that are no longer written
 	bad  int
 	stop atomic.Bool
 
@@ -98,12 +98,13 @@ type freshness struct {
 	cuts, delays, crashes atomic.Int64
 }
 
-// more tells whether the run goes on: until there were as many operations as asked for, and faults of each kind.
+// more reports whether to continue. Unless stopped early, the run lasts until it has completed the
+// requested operations and injected at least one partition and one crash.
 func (f *freshness) more() bool {
 	return (f.done.Load() < f.ops || f.cuts.Load() == 0 || f.crashes.Load() == 0) && !f.stop.Load()
 }
 
-// violated reports what must not be, and ends the run after a few.
+// violated reports a non-nil err as an invariant violation, and stops the run after five.
 func (f *freshness) violated(item *freshItem, err error) {
 	if err == nil {
 		return
@@ -116,7 +117,7 @@ func (f *freshness) violated(item *freshItem, err error) {
 	}
 }
 
-// write is a writer: one item after the other, each with growing numbers.
+// write is the loop of writer w. It writes increasing numbers to one item after another.
 func (f *freshness) write(w int, rng *mathrand.Rand) {
 	for n := 0; f.more(); n++ {
 		if n > 0 {
@@ -130,7 +131,7 @@ func (f *freshness) write(w int, rng *mathrand.Rand) {
 }
 
 func (f *freshness) writeItem(item *freshItem, rng *mathrand.Rand) {
-	var token []byte // what the writer has seen: these numbers
+	var token []byte // causal context covering the writes in seen
 	var seen []int
 	for n := 1; n <= writesPerItem && f.more(); n++ {
 		item.history.begin(n, seen)
@@ -140,7 +141,7 @@ func (f *freshness) writeItem(item *freshItem, rng *mathrand.Rand) {
 			token, seen = resp.GetContext(), []int{n}
 			continue
 		case outcome != nil && rng.IntN(2) == 0:
-			continue // goes on with what it knows, and perhaps makes a sibling
+			continue // keep the old context, possibly creating a sibling
 		}
 		if got, shown, ok := f.readOnce(item, rng); ok && len(shown) > 0 {
 			token, seen = got.GetContext(), shown
@@ -148,7 +149,7 @@ func (f *freshness) writeItem(item *freshItem, rng *mathrand.Rand) {
 	}
 }
 
-// put writes one number. It tries again under the same request id while the outcome is unknown.
+// put writes one number. It retries failures with the same request ID, up to the attempt limit.
 func (f *freshness) put(item *freshItem, n int, token []byte, rng *mathrand.Rand) (*pb.PutResponse, error) {
 	id, err := causal.NewRequestID(time.Now().UnixMilli(), rand.Reader)
 	if err != nil {
@@ -182,7 +183,7 @@ func (f *freshness) put(item *freshItem, n int, token []byte, rng *mathrand.Rand
 	return nil, last
 }
 
-// certainlyUndone says whether an error promises that nothing was written.
+// certainlyUndone reports whether an error guarantees that the write was not applied.
 func certainlyUndone(err error) bool {
 	switch reasonOf(err) {
 	case "QUORUM_UNAVAILABLE", "NOT_READY", "OVERLOADED", "CLOCK_OFFSET":
@@ -206,7 +207,7 @@ func (f *freshness) read(rng *mathrand.Rand) {
 	}
 }
 
-// readOnce reads an item at a quorum and checks what it shows.
+// readOnce reads an item at quorum and checks the result against its history.
 func (f *freshness) readOnce(item *freshItem, rng *mathrand.Rand) (*pb.GetResponse, []int, bool) {
 	demanded := item.history.demand()
 	ctx, cancel := context.WithTimeout(context.Background(), freshTimeout)
@@ -235,7 +236,8 @@ func (f *freshness) readOnce(item *freshItem, rng *mathrand.Rand) (*pb.GetRespon
 	return got, shown, true
 }
 
-// disturb makes faults, and takes them back, until ctx ends. At the end everything runs.
+// disturb injects and heals faults until ctx is done. Before returning, it heals the network and
+// restarts the crashed nodes.
 func (f *freshness) disturb(ctx context.Context, rng *mathrand.Rand) {
 	var down []int
 	defer func() {
@@ -248,7 +250,7 @@ func (f *freshness) disturb(ctx context.Context, rng *mathrand.Rand) {
 			return
 		case <-time.After(time.Duration(100+rng.IntN(400)) * time.Millisecond):
 		}
-		if len(down) > 1 { // little can succeed meanwhile
+		if len(down) > 1 { // few operations succeed with several nodes down
 			f.restart(down)
 			down = nil
 		}
@@ -259,7 +261,7 @@ func (f *freshness) disturb(ctx context.Context, rng *mathrand.Rand) {
 		case 1:
 			f.c.CutBoth(order[0], order[1])
 			f.cuts.Add(1)
-		case 2: // what one node sends arrives at each other at another time
+		case 2: // delay each of one node's outgoing links by a different amount
 			for _, to := range order[1:] {
 				f.c.Delay(order[0], to, time.Duration(rng.IntN(150))*time.Millisecond)
 			}
@@ -272,7 +274,7 @@ func (f *freshness) disturb(ctx context.Context, rng *mathrand.Rand) {
 			}
 			down = order[:1]
 			if rng.IntN(3) == 0 {
-				down = order[:3] // a write may have been on no others
+				down = order[:3] // may include every replica of a write
 			}
 			var crashing sync.WaitGroup
 			for _, i := range down {
@@ -295,7 +297,7 @@ func (f *freshness) restart(nodes []int) {
 	}
 }
 
-// finalCheck reads every item once more when all is healed.
+// finalCheck reads every item again after all faults have healed.
 func (f *freshness) finalCheck(t *testing.T) {
 	f.c.WaitReady()
 	for w := range f.items {

@@ -32,9 +32,9 @@ import (
 	"github.com/starling-db/starling/test/long"
 )
 
-const maxValue = 1 << 20 // of the clusters of this file
+const maxValue = 1 << 20 // the value size limit of the clusters in this file
 
-// What clients send that is no good is refused with a reason, and changes nothing.
+// Invalid client requests are rejected with a reason and have no effect.
 func TestBadRequests(t *testing.T) {
 	c := besideOthers(t, testcluster.Options{Configure: func(i int, cfg *config.Config) {
 		steady(i, cfg)
@@ -57,7 +57,8 @@ func TestBadRequests(t *testing.T) {
 	}
 }
 
-// Whatever strangers send to whichever port is answered clearly or dropped, costs little memory, and disturbs nobody.
+// Garbage sent to any port is rejected with a clear error or dropped, allocates little memory, and
+// does not affect other clients.
 func TestGarbage(t *testing.T) {
 	long.Test(t)
 	c := newCluster(t, testcluster.Options{RealGossip: true, Configure: func(_ int, cfg *config.Config) {
@@ -86,7 +87,7 @@ func TestGarbage(t *testing.T) {
 	}
 }
 
-// stillServes checks that no node has suffered.
+// stillServes checks that every node is still running and serves reads and writes.
 func (c *cluster) stillServes() {
 	c.t.Helper()
 	c.WaitReady()
@@ -142,13 +143,14 @@ func noiseOnEveryPort(c *cluster) {
 	c.Eventually("the noise on the gossip port is in the log", func() bool {
 		return strings.Contains(c.Log(1), "rejected non-gossip traffic")
 	})
-	c.stillServes() // while the silent ones hold their connections
+	c.stillServes() // while the idle connections are still open
 	for _, conn := range silent {
 		_ = conn.Close()
 	}
 }
 
-// sendTCP sends noise and reads whatever comes back until the other side has had enough.
+// sendTCP sends noise and discards the response until the server closes the connection or a short
+// deadline passes.
 func sendTCP(t testing.TB, addr string, noise []byte) {
 	t.Helper()
 	conn, err := net.Dial("tcp", addr)
@@ -157,7 +159,7 @@ func sendTCP(t testing.TB, addr string, noise []byte) {
 	}
 	defer conn.Close()
 	_ = conn.SetDeadline(time.Now().Add(200 * time.Millisecond))
-	_, _ = conn.Write(noise) // a refusal may come before all is sent
+	_, _ = conn.Write(noise) // the server may close the connection mid-write
 	_, _ = io.Copy(io.Discard, io.LimitReader(conn, 1<<20))
 }
 
@@ -175,7 +177,8 @@ func hugeClaims(c *cluster) {
 	}
 }
 
-// claim calls a method by hand with a message that says it has so many bytes, and returns the code of the answer.
+// claim calls a method over raw HTTP/2, sending only the length prefix of a message of the given
+// size. It returns the gRPC status code.
 func claim(t testing.TB, addr, method string, size uint32) codes.Code {
 	t.Helper()
 	conn, err := net.Dial("tcp", addr)
@@ -340,7 +343,7 @@ func randomBytes(n int) []byte {
 	return b
 }
 
-// clocksUnharmed checks that what the nodes mint is of now.
+// clocksUnharmed checks that no node creates versions with future timestamps.
 func (c *cluster) clocksUnharmed() {
 	c.t.Helper()
 	for i := range c.Size() {
@@ -387,7 +390,8 @@ func badRequestIDs(c *cluster) {
 	c.clocksUnharmed()
 }
 
-// Each port serves what it should: reflection and health for clients, nodes' business on the peer port alone.
+// Each port exposes only its own services: reflection and health are on the client port, and the
+// Replica service is only on the peer port.
 func servicesOfPorts(c *cluster) {
 	ctx, cancel := context.WithTimeout(context.Background(), callTimeout)
 	defer cancel()

@@ -16,7 +16,7 @@ import (
 	"github.com/starling-db/starling/test/long"
 )
 
-// lose crashes a node and waits until all that run know.
+// lose crashes a node and waits until all running nodes have marked it dead.
 func (c *cluster) lose(i int) {
 	c.t.Helper()
 	c.Crash(i)
@@ -29,7 +29,7 @@ func (c *cluster) lose(i int) {
 	}
 }
 
-// bring starts nodes again, and waits until they serve.
+// bring restarts the given nodes and waits until the cluster is ready.
 func (c *cluster) bring(nodes ...int) {
 	c.t.Helper()
 	for _, i := range nodes {
@@ -38,7 +38,8 @@ func (c *cluster) bring(nodes ...int) {
 	c.WaitReady()
 }
 
-// stopAll stops all nodes, gracefully and at once: each takes its time to say goodbye.
+// stopAll stops all nodes gracefully. It does so concurrently, because each node takes a while to
+// notify its peers.
 func (c *cluster) stopAll() {
 	var stopping sync.WaitGroup
 	for i := range c.Size() {
@@ -47,10 +48,11 @@ func (c *cluster) stopAll() {
 	stopping.Wait()
 }
 
-// lingers is how long a write may be on its way to a fallback after it was acknowledged, and a little more.
+// lingers slightly exceeds the time that an acknowledged write can remain in flight to a fallback.
 const lingers = 3500 * time.Millisecond
 
-// settled is drained for good: no hint can come any more.
+// settled waits until no hints have been pending for long enough that no in-flight write can create
+// one.
 func (c *cluster) settled() {
 	c.t.Helper()
 	since := time.Now()
@@ -76,14 +78,15 @@ func (c *cluster) drained() {
 	})
 }
 
-// stored is what a node that is down has on disk of an item.
+// stored returns an item's state and the total hint count from a stopped node's disk.
 func (c *cluster) stored(i int, bucket uint64, k *pb.ItemKey) (state causal.State, hints int) {
 	c.t.Helper()
 	states, hints := c.allStored(i, bucket, []*pb.ItemKey{k})
 	return states[0], hints
 }
 
-// allStored is what a node that is down has on disk of some items.
+// allStored returns the states of several items and the total hint count from a stopped node's
+// disk.
 func (c *cluster) allStored(i int, bucket uint64, keys []*pb.ItemKey) (states []causal.State, hints int) {
 	c.t.Helper()
 	s := c.Storage(i)
@@ -103,7 +106,8 @@ func (c *cluster) allStored(i int, bucket uint64, keys []*pb.ItemKey) (states []
 	return states, hints
 }
 
-// checkDisks stops all nodes and checks that every owner of the items holds the same versions, and nobody else any.
+// checkDisks stops all nodes and checks that the owners of each item store identical versions, and
+// that other nodes store none.
 func (c *cluster) checkDisks(keys ...*pb.ItemKey) {
 	c.t.Helper()
 	bucket := c.bucket(0, "default").GetId()
@@ -134,7 +138,7 @@ func (c *cluster) checkDisks(keys ...*pb.ItemKey) {
 	}
 }
 
-// traceOf finds what a node was asked to do.
+// traceOf returns the trace of the given action on a node, or nil if there is none.
 func (c *cluster) traceOf(x *pb.Explain, node int, action string) *pb.ReplicaTrace {
 	for _, r := range x.GetReplicas() {
 		if r.GetNode() == c.Name(node) && r.GetAction() == action {
@@ -144,12 +148,13 @@ func (c *cluster) traceOf(x *pb.Explain, node int, action string) *pb.ReplicaTra
 	return nil
 }
 
-// A fallback takes a dead owner's part and hands it over when the owner is back, then forgets the item. Meanwhile
-// sloppy reads find it there, and one that meets the owner before the hint does mends it.
+// A fallback stores a write for a dead owner, hands it off when the owner returns, and then deletes
+// its copy. Until then, sloppy reads find the item on the fallback. A read that reaches the owner
+// before the hint does triggers read repair.
 func TestHandoffOfOneOwner(t *testing.T) {
 	c := besideOthers(t, testcluster.Options{Configure: func(i int, cfg *config.Config) {
 		steady(i, cfg)
-		cfg.RepairInterval = 0 // what the owner missed is to come by a read
+		cfg.RepairInterval = 0 // read repair must deliver the missed write
 	}})
 	k := key("handoff", "s")
 	owners, others := c.Owners("", k.GetPartitionKey())
@@ -222,8 +227,9 @@ func (c *cluster) wantHint(holder, target int) {
 	}
 }
 
-// With two owners down, then all three, sloppy writes and reads go on over fallbacks while strict ones are refused;
-// when all are back each owner holds everything and the fallbacks hold nothing.
+// With two and then all three owners down, sloppy writes and reads succeed through fallbacks, while
+// strict ones are rejected. After the owners return, each has all the data and the fallbacks have
+// none.
 func TestHandoffOfAllOwners(t *testing.T) {
 	long.Test(t)
 	c := besideOthers(t, testcluster.Options{})
@@ -233,7 +239,8 @@ func TestHandoffOfAllOwners(t *testing.T) {
 	c.lose(owners[1])
 	c.lose(owners[2])
 
-	// Strict: on a busy machine others[0] itself may be asked beside the owner, and has nothing.
+	// Use a strict read: on a busy machine, a sloppy read may also query others[0], which has no
+	// copy.
 	got := c.get(others[0], &pb.GetRequest{Key: k, Options: &pb.ReadOptions{R: one, Mode: pb.QuorumMode_QUORUM_MODE_STRICT}})
 	put := c.put(others[1], &pb.PutRequest{Key: k, Value: []byte("one owner"), Context: got.GetContext(), Options: &pb.WriteOptions{W: all, Explain: true}})
 	if put.GetFallbacks() != 2 || put.GetExplain().GetCoordinator() != c.Name(owners[0]) || put.GetExplain().GetReceivedBy() != c.Name(others[1]) {
@@ -265,7 +272,7 @@ func TestHandoffOfAllOwners(t *testing.T) {
 	c.checkDisks(k)
 }
 
-// wantValue checks what a sloppy quorum reads.
+// wantValue checks the value that a sloppy quorum read returns.
 func (c *cluster) wantValue(at int, k *pb.ItemKey, value string) {
 	c.t.Helper()
 	got := c.get(at, &pb.GetRequest{Key: k, Options: &pb.ReadOptions{R: quorum}})
@@ -274,7 +281,8 @@ func (c *cluster) wantValue(at int, k *pb.ItemKey, value string) {
 	}
 }
 
-// wantRefused checks that strict quorums are refused, with the numbers.
+// wantRefused checks that strict puts and gets are rejected, and that the put's error reports the
+// required and live replica counts.
 func (c *cluster) wantRefused(at int, k *pb.ItemKey, live string) {
 	c.t.Helper()
 	_, err := c.tryPut(at, &pb.PutRequest{Key: k, Value: []byte("refused"), Options: &pb.WriteOptions{Mode: pb.QuorumMode_QUORUM_MODE_STRICT}})

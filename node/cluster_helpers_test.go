@@ -28,7 +28,7 @@ func TestMain(m *testing.M) {
 	flag.Parse()
 	told := false
 	flag.Visit(func(f *flag.Flag) { told = told || f.Name == "test.parallel" })
-	if !told { // those that may run side by side mostly wait
+	if !told { // the parallel tests mostly wait, so oversubscribe the CPUs
 		if err := flag.Set("test.parallel", strconv.Itoa(2*runtime.GOMAXPROCS(0))); err != nil {
 			panic(err)
 		}
@@ -36,7 +36,8 @@ func TestMain(m *testing.M) {
 	goleak.VerifyTestMain(m)
 }
 
-// callTimeout bounds one request that should succeed. It only ends what hangs: the machine may be busy.
+// callTimeout is the timeout for a request that should succeed. It only guards against hangs, and
+// is generous because the machine may be busy.
 const callTimeout = time.Minute
 
 func key(partition, sort string) *pb.ItemKey {
@@ -57,7 +58,8 @@ var (
 	one    = level(pb.Level_LEVEL_ONE)
 )
 
-// cluster is a testcluster with the calls that many tests make. Every call goes to the node that it names.
+// cluster wraps testcluster.Cluster with common helpers. Each helper sends its request to the node
+// with the given index.
 type cluster struct {
 	*testcluster.Cluster
 	t testing.TB
@@ -68,7 +70,8 @@ func newCluster(t *testing.T, o testcluster.Options) *cluster {
 	return &cluster{testcluster.New(t, o), t}
 }
 
-// besideOthers is newCluster for a test that mostly waits: it runs while other such tests do.
+// besideOthers is like newCluster, but marks the test as parallel. It suits tests that spend most
+// of their time waiting.
 func besideOthers(t *testing.T, o testcluster.Options) *cluster {
 	t.Helper()
 	t.Parallel()
@@ -80,7 +83,7 @@ func besideOthers(t *testing.T, o testcluster.Options) *cluster {
 // owner may be slow, and some tests check which nodes took part.
 func steady(_ int, cfg *config.Config) { cfg.SlowReplica = callTimeout }
 
-// in is the cluster for a subtest.
+// in returns a view of the cluster that reports failures to the subtest t.
 func (c *cluster) in(t *testing.T) *cluster { return &cluster{c.ForSubtest(t), t} }
 
 func (c *cluster) tryPut(at int, req *pb.PutRequest) (*pb.PutResponse, error) {
@@ -104,7 +107,7 @@ func patiently[Req, Resp any](call func(int, Req) (Resp, error), at int, req Req
 func requestID() []byte {
 	id, err := causal.NewRequestID(time.Now().UnixMilli(), rand.Reader)
 	if err != nil {
-		panic(err) // without randomness there are no tests
+		panic(err) // tests cannot run without a random source
 	}
 	return id[:]
 }
@@ -147,7 +150,7 @@ func (c *cluster) want(at int, bucket string, k *pb.ItemKey, values ...string) *
 	return got
 }
 
-// valuesOf are the values of versions, sorted; a tombstone is "†".
+// valuesOf returns the sorted values of versions, with "†" for a tombstone.
 func valuesOf(versions []*pb.Version) []string {
 	var out []string
 	for _, v := range versions {
@@ -191,7 +194,7 @@ func (c *cluster) alterBucket(req *pb.AlterBucketRequest) {
 	}
 }
 
-// bucket is a bucket as a node knows it, nil if it does not.
+// bucket returns a node's view of a bucket, or nil if the node does not list it.
 func (c *cluster) bucket(at int, name string) *pb.Bucket {
 	ctx, cancel := context.WithTimeout(context.Background(), callTimeout)
 	defer cancel()
@@ -207,7 +210,7 @@ func (c *cluster) bucket(at int, name string) *pb.Bucket {
 	return nil
 }
 
-// reasonOf is the reason in the ErrorInfo of an error; empty if it has none.
+// reasonOf returns the reason in an error's Starling ErrorInfo, or "" if it has none.
 func reasonOf(err error) string {
 	info := infoOf(err)
 	if info.GetDomain() != "starling" {
@@ -225,7 +228,7 @@ func infoOf(err error) *errdetails.ErrorInfo {
 	return nil
 }
 
-// wantReason checks that an error is of Starling's and says why.
+// wantReason checks that err is a Starling error with the given reason.
 func wantReason(t testing.TB, what string, err error, reason pb.Reason) {
 	t.Helper()
 	want := strings.TrimPrefix(reason.String(), "REASON_")
@@ -234,7 +237,8 @@ func wantReason(t testing.TB, what string, err error, reason pb.Reason) {
 	}
 }
 
-// hints adds up the hints that a node's cluster has waiting; -1 when not all nodes that run answered.
+// hints returns the cluster's total pending hints, as reported by one node. It returns -1 if any
+// running node did not answer.
 func (c *cluster) hints(at int) int {
 	ctx, cancel := context.WithTimeout(context.Background(), callTimeout)
 	defer cancel()
@@ -254,7 +258,7 @@ func (c *cluster) hints(at int) int {
 	return n
 }
 
-// permutations calls f with every order of 0 to n-1.
+// permutations calls f with every permutation of 0 to n-1.
 func permutations(n int, f func(order []int)) {
 	var walk func(order, rest []int)
 	walk = func(order, rest []int) {

@@ -6,15 +6,17 @@ import (
 	"sync"
 )
 
-// history is what is known of one item that one writer writes, in numbers: what each write had seen, and which writes
-// every later read must show, or show replaced.
+// history models an item with a single writer, whose writes are identified by number. It records
+// each write's causal context, and the writes that later reads must return unless they return a
+// successor.
 type history struct {
 	mu sync.Mutex
-	// replaced lists for each write those that its context covered.
+	// replaced maps each write to the writes that its causal context covered.
 	replaced map[int][]int
-	// firm are the acknowledged writes, and those that a read has shown, of which none replaces another.
+	// firm holds the causally latest of the writes that were acknowledged or returned by a read.
 	firm []int
-	// shown are those that a read has shown, refused those of which nothing may ever be seen.
+	// shown holds the writes that a read has returned. refused holds the rejected writes, which no
+	// read may return.
 	shown, refused map[int]bool
 }
 
@@ -22,21 +24,22 @@ func newHistory() *history {
 	return &history{replaced: map[int][]int{}, shown: map[int]bool{}, refused: map[int]bool{}}
 }
 
-// begin notes a write before it is sent.
+// begin records a write before it is sent.
 func (h *history) begin(write int, replaces []int) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	h.replaced[write] = slices.Clone(replaces)
 }
 
-// acknowledge notes that a write is done.
+// acknowledge records that a write succeeded.
 func (h *history) acknowledge(write int) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	h.settle(write)
 }
 
-// refuse notes that a write certainly was not done.
+// refuse records that a write was definitely not applied. It returns an error if a read has already
+// returned the write.
 func (h *history) refuse(write int) error {
 	h.mu.Lock()
 	defer h.mu.Unlock()
@@ -47,14 +50,14 @@ func (h *history) refuse(write int) error {
 	return nil
 }
 
-// demand is what a read that starts now must show.
+// demand returns the writes that a read starting now must reflect.
 func (h *history) demand() []int {
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	return slices.Clone(h.firm)
 }
 
-// read checks what a read showed against what was demanded when it started.
+// read checks a read's result against the writes that were required when it started.
 func (h *history) read(demanded, shown []int) error {
 	h.mu.Lock()
 	defer h.mu.Unlock()
@@ -78,7 +81,7 @@ func (h *history) read(demanded, shown []int) error {
 	return nil
 }
 
-// settle makes a write one that every later read must show. The caller holds the lock.
+// settle requires every later read to reflect the write. The caller must hold h.mu.
 func (h *history) settle(write int) {
 	if slices.ContainsFunc(h.firm, func(other int) bool { return h.covers(other, write) }) {
 		return

@@ -38,7 +38,7 @@ func TestReadAtOneSkipsIncompleteOwner(t *testing.T) {
 	e, err := joint.Commit()
 	c.teach(0, e, err)
 
-	var k *pb.ItemKey // of an item that the late node owns and does not have
+	var k *pb.ItemKey // an item that the slow node owns but has not yet streamed
 	for i := 0; k == nil; i++ {
 		if i == items {
 			t.Fatal("the new owner lacks nothing: this test shows nothing")

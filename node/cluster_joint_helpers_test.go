@@ -12,12 +12,12 @@ import (
 	"github.com/starling-db/starling/ring"
 )
 
-// jointPartitions are enough for some to move and some to stay.
+// jointPartitions is large enough that a rebalance moves some partitions but not all.
 const jointPartitions = 16
 
 func fewPartitions(_ int, cfg *config.Config) { cfg.Partitions = jointPartitions }
 
-// hear has nodes hear of an epoch, as gossip would tell them.
+// hear delivers an epoch to the given nodes, as gossip would.
 func (c *cluster) hear(e *ring.Epoch, nodes ...int) {
 	c.t.Helper()
 	for _, i := range nodes {
@@ -30,7 +30,7 @@ func (c *cluster) hear(e *ring.Epoch, nodes ...int) {
 	}
 }
 
-// alive are the nodes that run, but for some.
+// alive returns the indexes of the running nodes, excluding the given ones.
 func (c *cluster) alive(but ...int) (out []int) {
 	for i := range c.Size() {
 		if c.Node(i) != nil && !slices.Contains(but, i) {
@@ -67,7 +67,8 @@ func (c *cluster) leaving(gone, cut int) *ring.Epoch {
 	return joint
 }
 
-// moving are keys of the default bucket: of partitions that move at three replicas, or that don't.
+// moving returns count keys of the default bucket whose partitions change owners in e at N=3, or
+// keep their owners if moves is false.
 func (c *cluster) moving(e *ring.Epoch, moves bool, count int) (out []*pb.ItemKey) {
 	bucket := c.bucket(c.alive()[0], "default").GetId()
 	for i := 0; len(out) < count; i++ {
@@ -79,7 +80,7 @@ func (c *cluster) moving(e *ring.Epoch, moves bool, count int) (out []*pb.ItemKe
 	return out
 }
 
-// sides are the nodes that own a key by the old and by the next layout.
+// sides returns the owners of a key in the base layout and in the next layout.
 func (c *cluster) sides(e *ring.Epoch, bucket uint64, k *pb.ItemKey) (base, next []int) {
 	p := e.PartitionOf(ring.TokenOf(bucket, k.GetPartitionKey()))
 	for i := range c.Size() {
@@ -105,7 +106,7 @@ func (c *cluster) wantQuorum(by int, k *pb.ItemKey, want string) {
 	}
 }
 
-// throughAll checks a value, read from strict quorums through every node.
+// throughAll checks the value of each key with a strict quorum read through every running node.
 func (c *cluster) throughAll(want string, keys []*pb.ItemKey) {
 	c.t.Helper()
 	for _, k := range keys {

@@ -49,7 +49,7 @@ func TestNodesLearnEpochsFromRequests(t *testing.T) {
 			}
 			cl.stopAll()
 			for _, i := range append(base, next...) {
-				cl.Start(i) // alone: what it has of the ring it has on its disk
+				cl.Start(i) // no peer is up, so the ring must come from its disk
 				if have := cl.Node(i).Ring(); have == nil || have.Number != joint.Number {
 					t.Errorf("%s does not remember the epoch that it has served at", cl.Name(i))
 				}
@@ -89,7 +89,7 @@ func TestRequestsDuringRebalance(t *testing.T) {
 			}
 			c.throughAll("before", before)
 			c.throughAll("since", since)
-			for i, k := range before[:3] { // and is replaced by who has read it
+			for i, k := range before[:3] { // overwrite old values using a read's context
 				by := c.alive()[i%4]
 				token := c.get(by, &pb.GetRequest{Key: k, Options: strictRead}).GetContext()
 				c.put(by, &pb.PutRequest{Key: k, Value: []byte("replaced"), Context: token, Options: strictWrite})
@@ -177,7 +177,7 @@ func TestHintsFollowRebalance(t *testing.T) {
 	}
 }
 
-// Whoever goes by a ring of the past, a client or a node, pays a forward for it and nothing else.
+// A stale ring view, on a client or a node, costs only an extra forwarding hop.
 func TestOldViewsCostAForward(t *testing.T) {
 	long.Test(t)
 	const gone = 4
@@ -284,7 +284,7 @@ func TestHintsOfThePastAreRefused(t *testing.T) {
 func TestWatermarkRoundsWaitForRebalance(t *testing.T) {
 	long.Test(t)
 	c := besideOthers(t, testcluster.Options{ManualMoves: true, Configure: roundsOften})
-	c.createBucket(&pb.Bucket{Name: "single", N: 1}) // of which each partition has two guardians
+	c.createBucket(&pb.Bucket{Name: "single", N: 1}) // two eligible coordinators per partition
 	for i := range 20 {
 		c.put(i%c.Size(), &pb.PutRequest{Key: key(numbered("item", i), ""), Value: []byte("x"), Options: &pb.WriteOptions{W: all}})
 	}
@@ -304,7 +304,8 @@ func TestWatermarkRoundsWaitForRebalance(t *testing.T) {
 	// Rounds pause for 7 s after any ring change, the longest that a write can be in flight. After
 	// that, the running rebalance blocks them.
 	time.Sleep(11 * time.Second)
-	// Those that were under way when the move began may have come to their end, without an effect on any floor.
+	// Rounds that were in flight when the rebalance began may finish, but must not advance a low
+	// watermark.
 	if now := c.figures("round_partitions_total"); floors() != before || now > raised+2*roundPartitions {
 		t.Errorf("floors rose from %v to %v in a move; %v partitions had rounds", before, floors(), now-raised)
 	}
@@ -318,7 +319,7 @@ func TestWatermarkRoundsWaitForRebalance(t *testing.T) {
 		return c.figures("round_partitions_total") >= raised+4*roundPartitions && floors() > before
 	})
 	c.lose(4)
-	raised = c.figures("round_partitions_total") // of those that run
+	raised = c.figures("round_partitions_total") // counts only the running nodes
 	c.Eventually("rounds go on where n5 is no guardian", func() bool {
 		return c.figures("round_partitions_total") >= raised+2*roundPartitions
 	})

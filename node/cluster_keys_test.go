@@ -19,7 +19,7 @@ import (
 	"github.com/starling-db/starling/test/long"
 )
 
-// withTLS has nodes use TLS among themselves. Clients need none.
+// withTLS returns a function that enables TLS between nodes. TLS remains optional for clients.
 func withTLS(t *testing.T) func(int, *config.Config) {
 	t.Helper()
 	ca, err := identity.NewAuthority("test", time.Now())
@@ -52,7 +52,7 @@ func TestKeyRotation(t *testing.T) {
 		}
 	}
 	item := key("item", "")
-	put := func(at int, past []byte) ([]byte, error) { // without a request id, which would have the time of this process
+	put := func(at int, past []byte) ([]byte, error) { // no request ID: node clocks run ahead
 		ctx, cancel := context.WithTimeout(t.Context(), callTimeout)
 		defer cancel()
 		resp, err := c.KV(at).Put(ctx, &pb.PutRequest{Key: item, Value: []byte("x"), Context: past, Options: &pb.WriteOptions{W: all}})
@@ -78,7 +78,7 @@ func TestKeyRotation(t *testing.T) {
 		t.Errorf("a change of keys during another: %v", err)
 	}
 	uses(2, 1, 0, 1)
-	later(10 * time.Minute) // the first key counts no more
+	later(10 * time.Minute) // the first key is no longer accepted
 	uses(2, 2, 0, 1)
 	c.Heal()
 	c.Start(3)

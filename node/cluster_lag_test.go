@@ -16,7 +16,7 @@ import (
 	"github.com/starling-db/starling/test/long"
 )
 
-// status is what a node says of the cluster, by name.
+// status returns a node's Status response, and its node entries keyed by name.
 func (c *cluster) status(at int, req *pb.StatusRequest) (*pb.StatusResponse, map[string]*pb.NodeStatus) {
 	c.t.Helper()
 	ctx, cancel := context.WithTimeout(context.Background(), callTimeout)
@@ -32,13 +32,13 @@ func (c *cluster) status(at int, req *pb.StatusRequest) (*pb.StatusResponse, map
 	return s, byName
 }
 
-// probe is what a node's /readyz says.
+// probe returns the response of a node's /readyz endpoint.
 func (c *cluster) probe(i int) (code int, body string) {
 	c.t.Helper()
 	return c.ask(i, "/readyz")
 }
 
-// ask gets a path of a node's HTTP port.
+// ask sends a GET request for path to a node's HTTP port.
 func (c *cluster) ask(i int, path string) (code int, body string) {
 	c.t.Helper()
 	resp, err := http.Get("http://" + c.HTTPAddr(i) + path)
@@ -65,7 +65,7 @@ func TestLagNamesTheStoppedNode(t *testing.T) {
 	const stopped = 3
 	c.Eventually("every node tells its lag", func() bool {
 		_, nodes := c.status(0, &pb.StatusRequest{})
-		exchange := 0 // one of two owners begins
+		exchange := 0 // only one owner of each pair initiates anti-entropy
 		for i := range c.Size() {
 			lag := nodes[c.Name(i)].GetLag()
 			if lag.GetWorst() == nil {
@@ -89,7 +89,7 @@ func TestLagNamesTheStoppedNode(t *testing.T) {
 	c.checkBlame(0, stopped)
 }
 
-// blames says whether a node shows all that run yellow, because of one that doesn't.
+// blames reports whether node at shows every running node as yellow because of the stopped node.
 func (c *cluster) blames(at, stopped int) bool {
 	_, nodes := c.status(at, &pb.StatusRequest{})
 	for i := range c.Size() {
@@ -109,10 +109,11 @@ func (c *cluster) blames(at, stopped int) bool {
 	return true
 }
 
-// checkBlame checks what the node asked says of its own partitions, and of itself.
+// checkBlame checks that node at names the stopped node in its per-partition lag, its local status
+// and /readyz.
 func (c *cluster) checkBlame(at, stopped int) {
 	c.t.Helper()
-	// On a busy machine other nodes are taken for dead as well, for a while.
+	// On a busy machine, other nodes may also be marked dead temporarily.
 	c.Eventually("that node is the reason for each partition", func() bool {
 		all, nodes := c.status(at, &pb.StatusRequest{Partitions: true})
 		if !slices.IsSortedFunc(all.GetLags(), func(a, b *pb.PartitionLag) int { return cmp.Compare(b.GetAgeMs(), a.GetAgeMs()) }) {
@@ -121,7 +122,8 @@ func (c *cluster) checkBlame(at, stopped int) {
 		return len(all.GetLags()) == int(nodes[c.Name(at)].GetPartitions()) &&
 			!slices.ContainsFunc(all.GetLags(), func(p *pb.PartitionLag) bool { return !strings.Contains(p.GetReason(), c.Name(stopped)) })
 	})
-	c.Eventually("by itself it knows the reason of those that it leads", func() bool { // a round may be under way
+	// A round may be in flight.
+	c.Eventually("by itself it knows the reason of those that it leads", func() bool {
 		leads := 0
 		own, nodes := c.status(at, &pb.StatusRequest{Partitions: true, Local: true})
 		for _, p := range own.GetLags() {

@@ -17,7 +17,7 @@ import (
 	"github.com/starling-db/starling/test/long"
 )
 
-// changeItem makes a change of a linear bucket, and fails the test if it was refused.
+// changeItem performs a linearizable write and fails the test if it is rejected.
 func (c *cluster) changeItem(at int, req *pb.ChangeRequest) *pb.ChangeResponse {
 	c.t.Helper()
 	if req.RequestId == nil {
@@ -30,7 +30,7 @@ func (c *cluster) changeItem(at int, req *pb.ChangeRequest) *pb.ChangeResponse {
 	return resp
 }
 
-// votes has a node's copy answer a coordinator's message.
+// votes delivers a Paxos message to a node's replica and fails the test unless the vote is granted.
 func (c *cluster) votes(at int, item causal.ItemKey, from uint64, m register.Message[causal.State]) {
 	c.t.Helper()
 	k := storage.Key{Bucket: item.Bucket, Token: uint64(ring.TokenOf(item.Bucket, item.Partition)), Partition: item.Partition}
@@ -94,7 +94,7 @@ func TestRestoreALinearBucket(t *testing.T) {
 	}
 	c.archived(2)
 	for _, to := range []string{"noon", "again"} {
-		if to == "again" { // one that is there, and empty
+		if to == "again" { // restore into an existing empty bucket
 			c.createBucket(&pb.Bucket{Name: to, Conflict: pb.ConflictPolicy_CONFLICT_POLICY_LINEAR})
 		}
 		c.restored(3, &pb.RestoreBucketRequest{Bucket: "stock", AtMs: at.UnixMilli(), To: to})
@@ -103,7 +103,8 @@ func TestRestoreALinearBucket(t *testing.T) {
 	}
 }
 
-// changesGoOn looks how a restored bucket takes changes. Resent was made before the restore.
+// changesGoOn checks linearizable writes to a restored bucket. resent is a request that was first
+// sent before the restore.
 func (c *cluster) changesGoOn(bucket string, resent *pb.ChangeRequest) {
 	c.t.Helper()
 	if got := c.bucket(0, bucket).GetConflict(); got != pb.ConflictPolicy_CONFLICT_POLICY_LINEAR {
@@ -124,7 +125,8 @@ func (c *cluster) changesGoOn(bucket string, resent *pb.ChangeRequest) {
 	if got := valuesOf(c.get(4, &pb.GetRequest{Bucket: bucket, Key: key("k0001", "")}).GetVersions()); !slices.Equal(got, []string{"put"}) {
 		c.t.Errorf("after changes %s has %q", bucket, got)
 	}
-	// What became of a call that was sent before the restore is not known there. It must not count twice.
+	// The restored bucket does not know the outcome of a request from before the restore. A retry
+	// must not apply it twice.
 	resent.Bucket, resent.Again = bucket, true
 	_, err := c.tryChange(0, resent)
 	wantReason(c.t, "a request from before the restore", err, pb.Reason_REASON_REQUEST_TOO_OLD)

@@ -20,7 +20,8 @@ func putting(bucket, k, value string) *pb.ChangeRequest {
 	return &pb.ChangeRequest{Bucket: bucket, Key: key(k, ""), Action: &pb.ChangeRequest_Put{Put: []byte(value)}, RequestId: requestID()}
 }
 
-// wantLatest reads an item of a linear bucket by way of a node. No value: it has none.
+// wantLatest checks an item of a linearizable bucket, read through node at. If want is empty, the
+// item must be absent.
 func (c *cluster) wantLatest(at int, bucket, k string, want ...string) {
 	c.t.Helper()
 	got := valuesOf(c.get(at, &pb.GetRequest{Bucket: bucket, Key: key(k, "")}).GetVersions())
@@ -64,7 +65,7 @@ func TestLimitsOfALinearBucket(t *testing.T) {
 		wantReason(t, "a change with most disks full, by "+c.Name(i), err, pb.Reason_REASON_DISK_FULL)
 		c.wantLatest(i, "line", "k", "2")
 	}
-	// The last node to write it has a lead, so its first message is the proposal.
+	// The last coordinator holds a prepared ballot, so it skips the prepare phase.
 	_, err = c.tryChange(2, putting("line", "k", "accepted by n3"))
 	wantReason(t, "a change that one owner has accepted", err, pb.Reason_REASON_OUTCOME_UNKNOWN)
 }

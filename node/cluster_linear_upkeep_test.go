@@ -15,22 +15,22 @@ import (
 	"github.com/starling-db/starling/test/long"
 )
 
-// tally has numbers in a linear bucket, and knows what they must be.
+// tally maintains counters in a linearizable bucket and tracks their expected value.
 type tally struct {
 	*cluster
 	keys  []string
 	count int64
-	ahead time.Duration // how far the clocks of all nodes are
+	ahead time.Duration // clock offset of all nodes
 }
 
-// requestID is one by the clocks of the nodes.
+// requestID returns a request ID whose timestamp matches the nodes' clocks.
 func (c *tally) requestID() []byte {
 	id, err := causal.NewRequestID(time.Now().Add(c.ahead).UnixMilli(), rand.Reader)
 	must(c.t, err)
 	return id[:]
 }
 
-// add adds 1 to each number, by way of all nodes that run in turn.
+// add increments and verifies each counter, rotating through the running nodes.
 func (c *tally) add(when string) {
 	c.t.Helper()
 	c.count++
@@ -48,7 +48,7 @@ func (c *tally) add(when string) {
 	}
 }
 
-// held counts the copies of items, tombstones too, that running nodes have.
+// held counts the replicas of the counters on running nodes, including tombstones.
 func (c *tally) held() (n int) {
 	id := c.bucket(c.alive()[0], "line").GetId()
 	for _, k := range c.keys {

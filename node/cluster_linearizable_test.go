@@ -84,7 +84,7 @@ func TestLinearizableWrites(t *testing.T) {
 	}
 }
 
-// add adds 1 to an item by way of one node after the other, until one knows what became of it.
+// add increments an item, retrying on successive nodes until the outcome is known.
 func (c *cluster) add(item causal.ItemKey, id causal.RequestID, at int) (coordinator.ChangeResult, error) {
 	var last error
 	for try := range 100 {

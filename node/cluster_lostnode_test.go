@@ -11,15 +11,16 @@ import (
 	"github.com/starling-db/starling/test/long"
 )
 
-// TestRemoveLostNode removes a dead node. The move ends by itself if every acknowledged write has
-// another copy. Otherwise the plan and the status name the command that ends it.
+// TestRemoveLostNode removes a dead node. The rebalance completes automatically if every
+// acknowledged write has another copy. Otherwise the plan and the status name the command that
+// unblocks it.
 func TestRemoveLostNode(t *testing.T) {
 	long.Test(t)
 	const items = 40
 	linear := pb.ConflictPolicy_CONFLICT_POLICY_LINEAR
 	for name, tc := range map[string]struct {
 		buckets []*pb.Bucket
-		command string // empty if the move ends by itself
+		command string // empty if the rebalance completes automatically
 	}{
 		"no loss": {buckets: []*pb.Bucket{
 			{Name: "pairs", N: 2}, {Name: "linear", N: 2, Conflict: linear}, {Name: "read-all", N: 3, R: all},

@@ -96,8 +96,9 @@ func TestMemoryLimitCoversAllLargeRequests(t *testing.T) {
 	c.Node(0).TakeRoom(t)() // no request has leaked its quota
 }
 
-// Requests that do not declare their size wait before they are received, and only a bounded number
-// of them does. Those all succeed later, although each node forwards writes to the other.
+// Requests that do not declare their size are queued before they are received, and the queue is
+// bounded. All queued requests eventually succeed, even though the nodes forward writes to each
+// other.
 func TestMemoryLimitBoundsWaitingRequests(t *testing.T) {
 	long.Test(t)
 	c := besideOthers(t, testcluster.Options{Nodes: 2, MemoryLimit: tinyMemoryLimit, Configure: steady})

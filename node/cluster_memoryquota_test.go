@@ -20,7 +20,8 @@ import (
 func TestLargeRequestsWaitForMemoryQuota(t *testing.T) {
 	const size = 2 << 20
 	c := besideOthers(t, testcluster.Options{Nodes: 4, Configure: func(_ int, cfg *config.Config) {
-		cfg.MaxInFlightBytes, cfg.RequestTimeout = 16<<20, 4*time.Second // half of it is for the answer
+		// Half of the request timeout is reserved for the reply.
+		cfg.MaxInFlightBytes, cfg.RequestTimeout = 16<<20, 4*time.Second
 	}})
 	large, small := key("large", ""), key("small", "")
 	value := bytes.Repeat([]byte("v"), size)
@@ -76,7 +77,7 @@ func TestLargeRequestsWaitForMemoryQuota(t *testing.T) {
 			}
 			cancel()
 		}
-		c.Node(i).TakeRoom(t)() // all of them have given theirs back
+		c.Node(i).TakeRoom(t)() // no request has leaked its quota
 	}
 }
 

@@ -15,7 +15,8 @@ import (
 	pb "github.com/starling-db/starling/proto/starling/v1"
 )
 
-// Queries and scans against an oracle, on a cluster that is whole and on one that has lost a node.
+// TestQueries compares queries and scans with an oracle, on a healthy cluster and with one node
+// down.
 func TestQueries(t *testing.T) {
 	c := besideOthers(t, testcluster.Options{Configure: steady})
 	rng := rand.New(rand.NewPCG(1, 1))
@@ -34,7 +35,7 @@ func TestQueries(t *testing.T) {
 	check("whole")
 	t.Run("tokens", func(t *testing.T) { pageTokens(c.in(t)) })
 	if testing.Short() {
-		return // what follows waits until a node is found dead
+		return // the rest waits for the failure detector
 	}
 	c.lose(2)
 	check("one node down")
@@ -49,14 +50,15 @@ func TestQueries(t *testing.T) {
 			}
 		}
 	}
-	c.Start(2) // hints are on their way while the queries run
+	c.Start(2) // hinted handoff runs concurrently with the queries
 	c.Eventually("the node serves again", func() bool { return c.reasonNotReady(2) == "" })
 	check("a node just back")
 	c.drained()
 	check("whole again")
 }
 
-// fillForQueries writes partitions of items, a third of them deleted, and returns what is left: values by sort key.
+// fillForQueries writes several partitions and deletes about a third of the items. It returns the
+// remaining values by partition key and sort key.
 func (c *cluster) fillForQueries(rng *rand.Rand) map[string]map[string]string {
 	c.t.Helper()
 	oracle := map[string]map[string]string{}
@@ -97,7 +99,7 @@ func (c *cluster) fillForQueries(rng *rand.Rand) map[string]map[string]string {
 	return oracle
 }
 
-// running is a node that runs.
+// running returns a random running node.
 func (c *cluster) running(rng *rand.Rand) int {
 	for {
 		if i := rng.IntN(c.Size()); c.Node(i) != nil {
@@ -106,7 +108,8 @@ func (c *cluster) running(rng *rand.Rand) int {
 	}
 }
 
-// checkQuery asks for a random part of a partition, page by page, each from another node.
+// checkQuery checks a query of a random range of a partition, fetching each page from a random
+// node.
 func (c *cluster) checkQuery(rng *rand.Rand, partition string, items map[string]string) {
 	c.t.Helper()
 	keys := slices.Sorted(maps.Keys(items))
@@ -154,7 +157,8 @@ func (c *cluster) checkQuery(rng *rand.Rand, partition string, items map[string]
 	}
 }
 
-// checkScan reads the whole bucket in pieces: each ends by a limit or is broken off, the next goes on elsewhere.
+// checkScan checks a full scan made of several calls. Each call reaches its limit or is canceled,
+// and the next resumes on a random node.
 func (c *cluster) checkScan(rng *rand.Rand, oracle map[string]map[string]string) {
 	c.t.Helper()
 	got := map[string]map[string]string{}
@@ -211,7 +215,7 @@ func (c *cluster) scanPiece(rng *rand.Rand, req *pb.ScanRequest, got map[string]
 	return false
 }
 
-// A token goes with its own query, on any node, and with nothing else.
+// A page token is valid on any node, but only for the query that produced it.
 func pageTokens(c *cluster) {
 	ctx, cancel := context.WithTimeout(context.Background(), callTimeout)
 	defer cancel()

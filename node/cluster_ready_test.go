@@ -22,9 +22,9 @@ func TestForwardToAStartingNode(t *testing.T) {
 	for c.ownerOf(t, "one", k) != owner {
 		k.PartitionKey = append(k.GetPartitionKey(), 'a')
 	}
-	c.SetClock(off, time.Hour) // so it is alive and not ready, and the owner waits for it
+	c.SetClock(off, time.Hour) // alive but not ready, so the starting owner waits for it
 	c.Eventually(c.Name(off)+" finds its clock off", func() bool { return strings.Contains(c.reasonNotReady(off), "its clock differs by") })
-	for range 10 { // a busy machine may bring the refusal too late
+	for range 10 { // on a busy machine the rejection may miss the deadline
 		c.Stop(owner)
 		c.Start(owner)
 		for err := c.tryToPut(k); err != nil; err = c.tryToPut(k) {
@@ -36,7 +36,7 @@ func TestForwardToAStartingNode(t *testing.T) {
 	t.Error("no put was refused while the owner waited for others: what became of them is unknown")
 }
 
-// tryToPut has less time than a node that starts waits for others.
+// tryToPut sends a put whose timeout is shorter than a starting node's wait for its peers.
 func (c *cluster) tryToPut(k *pb.ItemKey) error {
 	ctx, cancel := context.WithTimeout(c.t.Context(), 700*time.Millisecond)
 	defer cancel()

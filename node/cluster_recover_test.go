@@ -175,7 +175,7 @@ func TestRecover(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	for range 2 { // again changes nothing
+	for range 2 { // recovery is idempotent
 		if _, err := recover(1, &pb.RecoverRequest{Document: first.GetDocument()}); err != nil {
 			t.Fatal(err)
 		}

@@ -16,7 +16,7 @@ import (
 	"github.com/starling-db/starling/test/long"
 )
 
-// repaired adds up a counter of repair over all nodes that run.
+// repaired sums an anti-entropy counter over all running nodes.
 func (c *cluster) repaired(name string) int {
 	c.t.Helper()
 	sum := 0
@@ -28,7 +28,7 @@ func (c *cluster) repaired(name string) int {
 	return sum
 }
 
-// repairedBy is a counter of repair of one node.
+// repairedBy returns an anti-entropy counter of one node.
 func (c *cluster) repairedBy(i int, name string) int {
 	c.t.Helper()
 	return int(c.figure(i, "repair_"+name))
@@ -81,7 +81,8 @@ func TestReplicasAreRepairedWithoutReads(t *testing.T) {
 	if len(lost) < 20 {
 		t.Fatalf("only %d copies were lost", len(lost))
 	}
-	c.EventuallyWithin(3*time.Minute, "what was lost is mended", func() bool { // by rounds, which a busy machine puts off
+	// A busy machine delays repair rounds.
+	c.EventuallyWithin(3*time.Minute, "what was lost is mended", func() bool {
 		return !slices.ContainsFunc(lost, func(l copied) bool {
 			state, err := c.Node(l.on).Store().Get(context.Background(), l.key)
 			return err != nil || len(state.Versions) == 0
@@ -91,7 +92,7 @@ func TestReplicasAreRepairedWithoutReads(t *testing.T) {
 		exchanges := c.repaired("exchanges_total")
 		c.Eventually("everybody has compared again", func() bool { return c.repaired("exchanges_total") >= exchanges+30 })
 	}
-	again() // exchanges that had begun before the last copy was mended are over
+	again() // wait out the anti-entropy sessions that began before the last repair
 	settled := c.repaired("partitions_differed_total")
 	again()
 	if now := c.repaired("partitions_differed_total"); now != settled {

@@ -8,8 +8,8 @@ import (
 	pb "github.com/starling-db/starling/proto/starling/v1"
 )
 
-// A put is repeated after somebody who had read it replaced it. The reply must not let the writer replace a value that
-// it has never seen.
+// A put is retried after another client has read and overwritten its value. The context in the
+// retry's reply must not let the first writer overwrite a value that it has never seen.
 func contextOfARepeatedPut(c *cluster) {
 	c.t.Helper()
 	k := key("repeated", "")
@@ -17,7 +17,7 @@ func contextOfARepeatedPut(c *cluster) {
 	if err != nil {
 		c.t.Fatal(err)
 	}
-	// At all owners, so that whoever is asked next knows of it.
+	// Write to all owners, so that any later coordinator sees the write.
 	everywhere := &pb.WriteOptions{W: all, Mode: pb.QuorumMode_QUORUM_MODE_STRICT}
 	mine := &pb.PutRequest{Key: k, Value: []byte("mine"), RequestId: id[:], Options: everywhere}
 	c.put(0, mine)

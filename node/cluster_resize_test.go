@@ -20,7 +20,7 @@ import (
 	"github.com/starling-db/starling/test/memcluster"
 )
 
-// onlyOnOwnersOf waits until each item of a bucket is on its owners, n of them, and nowhere else.
+// onlyOnOwnersOf waits until each item of a bucket is stored on its n owners and on no other node.
 func (c *cluster) onlyOnOwnersOf(bucket *pb.Bucket, n int, keys []*pb.ItemKey) {
 	c.t.Helper()
 	why := ""
@@ -51,10 +51,11 @@ func (c *cluster) onlyOnOwnersOf(bucket *pb.Bucket, n int, keys []*pb.ItemKey) {
 	})
 }
 
-// fewestCounts is how often each counter is written at least.
+// fewestCounts is the minimum number of writes to each counter.
 const fewestCounts = 20
 
-// counting writes ever higher numbers to one item, and reads each back by a strict quorum through another node.
+// counting writes increasing numbers to one item and reads each back at strict quorum, varying the
+// nodes. It returns an error on a stale read.
 func (c *cluster) counting(ctx context.Context, bucket string, k *pb.ItemKey, by int) (writes int, err error) {
 	for last := 0; ctx.Err() == nil || writes < fewestCounts; writes++ {
 		at := c.alive()[(by+writes)%len(c.alive())]
@@ -65,7 +66,7 @@ func (c *cluster) counting(ctx context.Context, bucket string, k *pb.ItemKey, by
 		at = c.alive()[(by+writes/2+1)%len(c.alive())]
 		got, err := c.tryGet(at, &pb.GetRequest{Bucket: bucket, Key: k, Options: strictRead})
 		if err != nil {
-			continue // a move may cost a request its time, and nothing else
+			continue // requests may time out during a rebalance
 		}
 		read := 0
 		if v := got.GetVersions(); len(v) > 0 {
@@ -74,7 +75,7 @@ func (c *cluster) counting(ctx context.Context, bucket string, k *pb.ItemKey, by
 		if read < last {
 			return writes, fmt.Errorf("%s reads %d after %d was acknowledged", k.GetPartitionKey(), read, last)
 		}
-		time.Sleep(5 * time.Millisecond) // the move needs the processors, too
+		time.Sleep(5 * time.Millisecond) // leave CPU for the rebalance
 	}
 	return writes, nil
 }
@@ -223,7 +224,7 @@ func TestResizeKeepsWatermarks(t *testing.T) {
 	if column <= ring.MaxReplicas {
 		t.Fatalf("the bucket has column %d", column)
 	}
-	for i, claims := range had { // no round begins so soon after a move
+	for i, claims := range had { // no watermark round starts this soon after a rebalance
 		for _, claim := range claims {
 			first, _ := e.PartitionRange(claim.Partition)
 			if now := c.Node(i).Store().WatermarksFor(column, uint64(first)); now.LowWatermark < claim.LowWatermark || now.GCThreshold < claim.GCThreshold || now.Rebuilding {
@@ -274,7 +275,7 @@ func resizeWhileRebuilding(t *testing.T) {
 	}
 }
 
-// applied stages a change, and takes it back when it can't be applied.
+// applied stages and applies a ring change, and withdraws it if it cannot be applied.
 func (c *cluster) applied(change *pb.RingChange) error {
 	ctx, cancel := context.WithTimeout(context.Background(), callTimeout)
 	defer cancel()
@@ -283,7 +284,8 @@ func (c *cluster) applied(change *pb.RingChange) error {
 	}
 	_, err := c.Admin(0).ApplyChanges(ctx, &pb.ApplyChangesRequest{})
 	if err != nil {
-		_, _ = c.Admin(0).StageChanges(ctx, &pb.StageChangesRequest{WithdrawAll: true}) // what can't be applied stands in the way
+		// Withdraw the change, because it would block later ones.
+		_, _ = c.Admin(0).StageChanges(ctx, &pb.StageChangesRequest{WithdrawAll: true})
 	}
 	return err
 }

@@ -20,7 +20,8 @@ import (
 	"github.com/starling-db/starling/test/long"
 )
 
-// figure is a metric of a node, by its name, and labels if it has some, behind "starling_".
+// figure returns the value of one of a node's metrics. name omits the "starling_" prefix and
+// includes any labels.
 func (c *cluster) figure(i int, name string) float64 {
 	c.t.Helper()
 	found := regexp.MustCompile(`(?m)^starling_` + regexp.QuoteMeta(name) + ` ([0-9.e+]+)$`).FindStringSubmatch(c.metrics(i))
@@ -43,7 +44,7 @@ func (c *cluster) figures(name string) (sum float64) {
 	return sum
 }
 
-// claims are what a node that is down has on disk, by partition, for three replicas.
+// claims returns the N=3 replica watermarks on a stopped node's disk, by partition.
 func (c *cluster) claims(i int) map[int]storage.Watermarks {
 	c.t.Helper()
 	s := c.Storage(i)
@@ -69,13 +70,14 @@ func roundsOften(_ int, cfg *config.Config) {
 	cfg.Partitions = roundPartitions
 }
 
-// Floors rise while all guardians are there, stop where one is away, and go on when it is back.
+// Low watermarks advance while all eligible coordinators are up, stall while one is down, and
+// resume when it returns.
 func TestRoundsAdvanceLowWatermarks(t *testing.T) {
 	c := besideOthers(t, testcluster.Options{Configure: roundsOften})
 	for i := range 40 {
 		c.put(i%c.Size(), &pb.PutRequest{Bucket: "default", Key: key(fmt.Sprint("item-", i), ""), Value: []byte("x")})
 	}
-	// Of five nodes each owns three fifths of the partitions, or one less.
+	// Each of the five nodes owns three fifths of the partitions, or one partition fewer.
 	c.EventuallyWithin(5*time.Minute, "each of n5's partitions has a floor",
 		func() bool { return len(claimed(c.Node(4).Store())) >= roundPartitions*3/5-1 })
 	c.lose(4)
@@ -89,7 +91,7 @@ func TestRoundsAdvanceLowWatermarks(t *testing.T) {
 		}
 	}
 	if testing.Short() {
-		return // what follows waits for more rounds
+		return // the rest waits for more watermark rounds
 	}
 	failed := make([]float64, c.Size())
 	for _, i := range c.alive() {
@@ -156,7 +158,8 @@ func TestStaleCopyIsRebuilt(t *testing.T) {
 	c.lose(1)
 	s := c.Storage(1)
 	var stale []storage.Watermarks
-	levels := make(map[int]bool) // partitions where the others can tell that a floor of 1 is old
+	// Partitions where peers can detect that a low watermark of 1 is stale.
+	levels := make(map[int]bool)
 	for _, claim := range s.WatermarkStore().All() {
 		if claim.GCThreshold > 1 {
 			levels[claim.Partition] = true
@@ -174,7 +177,7 @@ func TestStaleCopyIsRebuilt(t *testing.T) {
 		t.Fatal(err)
 	}
 	id := c.bucket(0, "default").GetId()
-	for i := range items / 2 { // and it has lost half of its items, which nobody must notice by reading
+	for i := range items / 2 { // also drop half of its items; reads must not expose the loss
 		k := key(fmt.Sprint("item-", i), "")
 		token := uint64(ring.TokenOf(id, k.GetPartitionKey()))
 		if !levels[int(token>>(64-bits))] {
@@ -233,7 +236,7 @@ func TestHintOfAnUnknownBucket(t *testing.T) {
 // owners.
 func TestQuietRoundsCostLittle(t *testing.T) {
 	long.Test(t)
-	const partitions = 256 // more are a share of the same messages
+	const partitions = 256 // more partitions amortize the per-message overhead
 	c := besideOthers(t, testcluster.Options{Configure: func(i int, cfg *config.Config) {
 		roundsOften(i, cfg)
 		cfg.Partitions, cfg.RepairInterval = partitions, 8*time.Second
@@ -262,7 +265,8 @@ func TestQuietRoundsCostLittle(t *testing.T) {
 	}
 }
 
-// bulkBytes are all bytes sent and received between nodes for what is not a client's.
+// bulkBytes returns the total bytes sent and received on the bulk peer streams, which carry
+// background traffic.
 func (c *cluster) bulkBytes() float64 {
 	return c.figures(`peer_sent_bytes_total{stream="bulk"}`) + c.figures(`peer_received_bytes_total{stream="bulk"}`)
 }

@@ -16,13 +16,14 @@ import (
 	"github.com/starling-db/starling/test/long"
 )
 
-// scrubbed is one of a node's figures of damaged records.
+// scrubbed returns one of a node's scrub metrics.
 func (c *cluster) scrubbed(at int, name string) int {
 	c.t.Helper()
 	return int(c.figure(at, "scrub_"+name))
 }
 
-// newScrubbed is a cluster that verifies its records all the time, or only what is read, and does not compare replicas.
+// newScrubbed starts a cluster with anti-entropy disabled. If passes is set, nodes scrub
+// continuously; otherwise they detect corruption only on reads.
 func newScrubbed(t *testing.T, passes bool) *cluster {
 	return besideOthers(t, testcluster.Options{Configure: func(_ int, cfg *config.Config) {
 		cfg.RepairInterval, cfg.ScrubInterval, cfg.ScrubRate = 0, time.Second, 1<<30
@@ -52,7 +53,7 @@ func (c *cluster) damage(at int, bucket uint64, keys ...*pb.ItemKey) {
 	}
 }
 
-// unlike counts what any two of the given nodes hold in different states.
+// unlike returns the total number of differences between all pairs of the given nodes.
 func (c *cluster) unlike(nodes []int) (n uint64) {
 	c.t.Helper()
 	ctx, cancel := context.WithTimeout(context.Background(), callTimeout)
@@ -78,7 +79,8 @@ func (c *cluster) unlike(nodes []int) (n uint64) {
 func TestScrubRepairs(t *testing.T) {
 	long.Test(t)
 	c := newScrubbed(t, true)
-	valueOf := func(k *pb.ItemKey) string { return strings.Repeat(string(k.GetPartitionKey()), 100) } // apart from its key after a start
+	// The values are large enough to be stored separately from their keys after a restart.
+	valueOf := func(k *pb.ItemKey) string { return strings.Repeat(string(k.GetPartitionKey()), 100) }
 	var keys []*pb.ItemKey
 	for i := range 60 {
 		k := key(fmt.Sprint("item-", i), "")
@@ -132,7 +134,7 @@ func TestDamagedWhileAnOwnerIsAway(t *testing.T) {
 	hurt, away, third := owners[0], owners[1], owners[2]
 	strict := pb.QuorumMode_QUORUM_MODE_STRICT
 	c.put(0, &pb.PutRequest{Bucket: "default", Key: k, Value: []byte("first"), Options: &pb.WriteOptions{W: all}})
-	c.drained() // a stand-in for an owner that was slow would bring it back
+	c.drained() // a hint for a slow owner would restore the item
 	id := c.bucket(0, "default").GetId()
 	for _, i := range []int{hurt, third} {
 		c.Crash(i)
@@ -173,10 +175,12 @@ func TestDamagedWhileAnOwnerIsAway(t *testing.T) {
 	c.bring(away)
 	c.Eventually("it is mended", func() bool { return c.scrubbed(hurt, "mended_total") == 1 && c.scrubbed(hurt, "waiting") == 0 })
 	c.want(hurt, "default", k, "first", "second")
-	c.Eventually("nobody differs", func() bool { return c.unlike(owners) == 0 }) // a hint may be on its way
+	// A hint may be in flight.
+	c.Eventually("nobody differs", func() bool { return c.unlike(owners) == 0 })
 }
 
-// Of an item without another owner there is nothing to mend from: it stays damaged, and that is said.
+// A corrupt item with no other replica cannot be repaired. It stays unreadable, and the node logs
+// why.
 func TestDamagedWithoutAnotherOwner(t *testing.T) {
 	long.Test(t)
 	c := newScrubbed(t, true)

@@ -21,12 +21,12 @@ import (
 	"github.com/starling-db/starling/test/long"
 )
 
-// session is a stream of calls to one node, without a client's help.
+// session is a raw Session stream to one node that bypasses the client library.
 type session struct {
 	grpc.BidiStreamingClient[pb.SessionRequests, pb.SessionReplies]
 	t       testing.TB
 	cancel  context.CancelFunc
-	waiting []*pb.SessionReply // received and not yet asked for
+	waiting []*pb.SessionReply // received but not yet returned by next
 }
 
 func (c *cluster) session(at int) *session {
@@ -47,7 +47,7 @@ func (s *session) send(calls ...*pb.SessionRequest) {
 	}
 }
 
-// sendRaw sends a frame that may be anything.
+// sendRaw sends arbitrary bytes as a frame.
 func (s *session) sendRaw(b []byte) {
 	s.t.Helper()
 	m := new(pb.SessionRequests)
@@ -71,7 +71,8 @@ func (s *session) next() *pb.SessionReply {
 	return r
 }
 
-// want receives the reply of a call, which must be the next one, and says whether it is an error for that reason.
+// want receives the next reply and checks its call ID and error reason. REASON_UNSPECIFIED means
+// that the call must succeed.
 func (s *session) want(id uint64, reason pb.Reason) *pb.SessionReply {
 	s.t.Helper()
 	r := s.next()
@@ -88,7 +89,7 @@ func (s *session) want(id uint64, reason pb.Reason) *pb.SessionReply {
 
 const fine = pb.Reason_REASON_UNSPECIFIED
 
-// wantEnd receives what is left until the stream ends, which it must do with that code and reason.
+// wantEnd drains the stream and checks that it ends with the given code and reason.
 func (s *session) wantEnd(code codes.Code, reason string) {
 	s.t.Helper()
 	for {
@@ -154,7 +155,7 @@ func sessionCalls(c *cluster) {
 	if s.want(9, fine).GetDelete() == nil {
 		c.t.Error("a delete is answered with something else")
 	}
-	// Many in a frame, each answered once.
+	// Each of many calls in one frame is answered exactly once.
 	const calls = 200
 	var many []*pb.SessionRequest
 	missing := make(map[uint64]bool)
@@ -170,7 +171,7 @@ func sessionCalls(c *cluster) {
 		}
 		delete(missing, r.GetId())
 	}
-	// The client closes its side: what is under way is answered.
+	// In-flight calls are still answered after the client half-closes the stream.
 	s.send(getCall(1, "calls", all), getCall(2, "calls", one))
 	if err := s.CloseSend(); err != nil {
 		c.t.Fatal(err)
@@ -195,7 +196,7 @@ func sessionCalls(c *cluster) {
 	})
 }
 
-// metrics is what a node shows of itself.
+// metrics returns the body of a node's /metrics page.
 func (c *cluster) metrics(at int) string {
 	c.t.Helper()
 	defer http.DefaultClient.CloseIdleConnections()
@@ -238,7 +239,7 @@ func sessionErrors(c *cluster) {
 	}
 }
 
-// hangs sends a call that is not answered as long as the node is cut off.
+// hangs isolates the node and sends a call that blocks while the partition lasts.
 func (c *cluster) hangs(s *session, at int, id uint64) {
 	c.t.Helper()
 	c.Isolate(at)
@@ -270,7 +271,8 @@ func sessionDeadlines(c *cluster) {
 	if r := s.next(); r.GetId() != 1 || reasonOf(status.FromProto(r.GetError()).Err()) == "" {
 		c.t.Errorf("%v", r)
 	}
-	// A deadline that has passed when it is read; and one that is longer than any.
+	// Try a timeout that expires before the node reads the call, and then the largest possible
+	// timeout.
 	late.TimeoutUs = 1
 	s.send(late)
 	if r := s.next(); r.GetId() != 1 || r.GetError() == nil {
@@ -288,12 +290,12 @@ func sessionBadCalls(c *cluster) {
 	s := c.session(0)
 	s.send(&pb.SessionRequest{Id: 1})
 	s.want(1, pb.Reason_REASON_INVALID_ARGUMENT)
-	// A kind of call that this node does not know yet.
+	// Send a call type that this version does not know.
 	unknown := protowire.AppendTag([]byte{8, 2}, 99, protowire.BytesType)
 	unknown = protowire.AppendBytes(unknown, []byte("news"))
 	s.sendRaw(protowire.AppendBytes(protowire.AppendTag(nil, 1, protowire.BytesType), unknown))
 	s.want(2, pb.Reason_REASON_INVALID_ARGUMENT)
-	// An id that is under way, and that is free when it is answered.
+	// The ID of an in-flight call is rejected, but can be reused once that call is answered.
 	c.hangs(s, 0, 3)
 	s.send(getCall(3, "other", one))
 	s.want(3, pb.Reason_REASON_INVALID_ARGUMENT)
@@ -343,7 +345,7 @@ func sessionLarge(c *cluster) {
 	c.want(0, "default", key("large", ""), value)
 }
 
-// A client that asks and does not read is left to itself; others are served meanwhile.
+// A client that sends calls without reading the replies does not block other clients.
 func sessionSlowReader(c *cluster) {
 	long.Test(c.t)
 	value := strings.Repeat("x", 256<<10)
@@ -371,7 +373,7 @@ func sessionSlowReader(c *cluster) {
 			c.t.Fatalf("%v", r)
 		}
 	}
-	// What it reads when it does is whole: values, or that there was no room for them.
+	// When the client finally reads, each reply is either a complete value or OVERLOADED.
 	values := 0
 	for range frames * calls {
 		r := s.next()
@@ -386,7 +388,7 @@ func sessionSlowReader(c *cluster) {
 	}
 }
 
-// A client that goes takes its calls with it.
+// A client's in-flight calls are canceled when it disconnects.
 func sessionGone(c *cluster) {
 	c.WaitReady()
 	s := c.session(0)
@@ -397,7 +399,7 @@ func sessionGone(c *cluster) {
 	s.wantEnd(codes.Canceled, "")
 }
 
-// A node that stops answers what is under way, takes nothing more, and says so.
+// A stopping node answers in-flight calls and rejects new ones with NOT_READY.
 func TestSessionOfANodeThatStops(t *testing.T) {
 	long.Test(t)
 	c := newCluster(t, testcluster.Options{Nodes: 3})
@@ -408,14 +410,14 @@ func TestSessionOfANodeThatStops(t *testing.T) {
 	idle.want(1, fine)
 	c.hangs(s, 0, 2)
 	s.send(getCall(3, "hangs", one))
-	s.want(3, fine) // so 2 is under way
+	s.want(3, fine) // call 2 is now known to be in flight
 	stopped := make(chan struct{})
 	go func() {
 		defer close(stopped)
 		c.Stop(0)
 	}()
 	idle.wantEnd(codes.Unavailable, "NOT_READY")
-	// It may already be known not to be ready, or not yet: but it begins nothing.
+	// The node starts no new call, whether or not it already reports itself as not ready.
 	s.send(putCall(4, "after", "v"))
 	s.want(4, pb.Reason_REASON_NOT_READY)
 	c.Heal()
@@ -429,7 +431,8 @@ func TestSessionOfANodeThatStops(t *testing.T) {
 	c.want(0, "default", key("after", ""))
 }
 
-// A node that can't wait any longer breaks off what is under way. Its clients are not told that nothing was done.
+// At its shutdown deadline a node aborts in-flight calls. It must not report NOT_READY, which would
+// imply that they had no effect.
 func TestSessionOfANodeThatStopsInAHurry(t *testing.T) {
 	long.Test(t)
 	c := newCluster(t, testcluster.Options{Nodes: 3})
@@ -441,7 +444,7 @@ func TestSessionOfANodeThatStopsInAHurry(t *testing.T) {
 	s.want(3, fine)
 	ctx, cancel := context.WithTimeout(context.Background(), time.Millisecond)
 	defer cancel()
-	_ = c.Node(0).Close(ctx) // the error is why it stopped by itself: it did not
+	_ = c.Node(0).Close(ctx) // Close only returns an earlier fatal error, and there was none
 	for {
 		frame, err := s.Recv()
 		if err != nil {

@@ -18,7 +18,7 @@ import (
 	"github.com/starling-db/starling/test/long"
 )
 
-// Set leaves one value, whatever was there.
+// Set leaves exactly one value, regardless of the item's previous state.
 func TestSet(t *testing.T) {
 	c := clienttest.Start(t, clienttest.Options{})
 	cl, ctx := c.Client(), t.Context()
@@ -64,7 +64,7 @@ func TestSet(t *testing.T) {
 		wants("")
 		must(cl.Set(ctx, bucket, k, []byte("again")))
 		wants("again")
-		// A retry of a write that was done replaces nothing that came after it.
+		// A retry of an applied write does not overwrite later writes.
 		if w := must(cl.Set(ctx, bucket, k, []byte("over both"), client.WithRequestID(id))); !w.Repeated {
 			t.Errorf("%s: a retry was written: %+v", bucket, w)
 		}
@@ -72,7 +72,8 @@ func TestSet(t *testing.T) {
 	}
 }
 
-// Touch changes when a value expires and nothing else; BatchDelete deletes each key, there or not.
+// Touch changes only a value's expiration time. BatchDelete succeeds for both present and absent
+// keys.
 func TestTouchAndBatchDelete(t *testing.T) {
 	c := clienttest.Start(t, clienttest.Options{})
 	cl, ctx := c.Client(), t.Context()
@@ -116,7 +117,7 @@ func TestPagesFitOtherClients(t *testing.T) {
 	for i, size := range []int{10, 1 << 20, 900_000, 3_900_000, 100, 3_900_000, 1_500_000, 1_500_000, 5} {
 		put(fmt.Sprint(i), size)
 	}
-	for i := range 200 { // what counts is in the keys
+	for i := range 200 { // the keys dominate the size of these items
 		put(fmt.Sprint("long", i, strings.Repeat("x", 60_000)), 1)
 	}
 	read := 0

@@ -14,7 +14,7 @@ import (
 	pb "github.com/starling-db/starling/proto/starling/v1"
 )
 
-// Tests of what single items do, on a cluster that is whole.
+// TestItems checks single-item semantics on a healthy cluster.
 func TestItems(t *testing.T) {
 	c := besideOthers(t, testcluster.Options{Configure: steady})
 	for _, test := range []struct {
@@ -35,8 +35,8 @@ func TestItems(t *testing.T) {
 	}
 }
 
-// Two writers that have not seen each other leave both values, whichever nodes take them in whichever order, and one
-// write that has seen both replaces them.
+// Causally concurrent writes become siblings, regardless of their order and coordinators. A write
+// whose context covers all of them replaces them.
 func siblingsInAnyOrder(c *cluster) {
 	round := 0
 	permutations(3, func(order []int) {
@@ -76,8 +76,8 @@ func siblingsAtOnce(c *cluster) {
 	}
 }
 
-// Each of two owners takes a write while neither hears the other; the third owner gets them in one order or the
-// other.
+// Two owners each coordinate a write before receiving the other's. The test covers both arrival
+// orders at the third owner.
 func siblingsHeldBack(c *cluster) {
 	defer c.Heal()
 	for i, first := range []int{0, 1} {
@@ -103,14 +103,15 @@ func siblingsHeldBack(c *cluster) {
 	}
 }
 
-// A put returns a context only when its version is alone: with it the writer goes on, without it siblings appear.
+// A put returns a causal context only if it leaves no siblings. A later put with that context
+// replaces the version, while a put with a stale context creates a sibling.
 func contextOfAPut(c *cluster) {
 	k := key("context", "")
 	first := c.put(0, &pb.PutRequest{Key: k, Value: []byte("1")})
 	if first.GetVersions() != 1 || len(first.GetContext()) == 0 {
 		c.t.Fatalf("a first put: %v", first)
 	}
-	// All owners hear of it: any of them may coordinate the third.
+	// Write to all owners, because any of them may coordinate the third put.
 	second := c.put(1, &pb.PutRequest{Key: k, Value: []byte("2"), Context: first.GetContext(), Options: &pb.WriteOptions{W: all, Mode: pb.QuorumMode_QUORUM_MODE_STRICT}})
 	if second.GetVersions() != 1 || len(second.GetContext()) == 0 {
 		c.t.Fatalf("a put with a context: %v", second)
@@ -141,7 +142,7 @@ func (c *cluster) delete(at int, req *pb.DeleteRequest) *pb.DeleteResponse {
 	return resp
 }
 
-// A delete without a context covers what is there, siblings and all, wherever it is asked for.
+// A delete without a context removes all current siblings, whichever node receives it.
 func deleteWithoutContext(c *cluster) {
 	for at := range c.Size() {
 		k := key(numbered("delete-", at), "")
@@ -159,7 +160,7 @@ func deleteWithoutContext(c *cluster) {
 	}
 }
 
-// A value that a delete has not seen survives it, beside the tombstone.
+// A value that a delete's context does not cover survives as a sibling of the tombstone.
 func deleteBesideUnseen(c *cluster) {
 	k := key("delete-beside", "")
 	first := c.put(0, &pb.PutRequest{Key: k, Value: []byte("seen")})
@@ -194,7 +195,7 @@ func lastWriteWins(c *cluster) {
 	}
 }
 
-// One bad item of a batch fails alone.
+// An invalid item fails without affecting the rest of its batch.
 func batches(c *cluster) {
 	ctx, cancel := context.WithTimeout(context.Background(), callTimeout)
 	defer cancel()

@@ -86,7 +86,7 @@ func TestSlowRequests(t *testing.T) {
 	}
 }
 
-// slowAt is the last slow request of a node.
+// slowAt returns a node's most recent slow request.
 func (c *cluster) slowAt(i int) *pb.SlowRequest {
 	reply, err := c.Admin(i).ListSlowRequests(c.t.Context(), &pb.ListSlowRequestsRequest{Local: true})
 	if err != nil || len(reply.GetRequests()) == 0 {

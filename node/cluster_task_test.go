@@ -18,7 +18,7 @@ import (
 	"github.com/starling-db/starling/test/long"
 )
 
-// task asks a node for a task as it is.
+// task fetches a task's current state through a node.
 func (c *cluster) task(at int, id string) (*pb.Task, error) {
 	ctx, cancel := context.WithTimeout(context.Background(), callTimeout)
 	defer cancel()
@@ -26,7 +26,7 @@ func (c *cluster) task(at int, id string) (*pb.Task, error) {
 	return reply.GetTask(), err
 }
 
-// ended waits for the end of a task by asking a node again and again to wait for it.
+// ended long-polls a node until the task ends, and returns its final state.
 func (c *cluster) ended(at int, id string) *pb.Task {
 	c.t.Helper()
 	ctx, cancel := context.WithTimeout(context.Background(), time.Minute)
@@ -170,7 +170,7 @@ func TestRepairIsATask(t *testing.T) {
 	t.Run("lists", func(t *testing.T) {
 		c := c.in(t)
 		var list *pb.ListTasksResponse
-		c.Eventually("all nodes tell their tasks", func() (told bool) { // a busy one may not do so in time
+		c.Eventually("all nodes tell their tasks", func() (told bool) { // a busy node may time out
 			var err error
 			list, err = c.Admin(2).ListTasks(t.Context(), &pb.ListTasksRequest{})
 			return err == nil && len(list.GetMissing()) == 0
@@ -198,7 +198,8 @@ func TestRepairIsATask(t *testing.T) {
 		if got, err := c.Admin(0).CancelTask(t.Context(), &pb.CancelTaskRequest{Id: task.GetId()}); err != nil || got.GetTask().GetId() != task.GetId() {
 			t.Fatalf("%v, %v", got, err)
 		}
-		// Only the pair without the slow node can have ended before, and both others need that one.
+		// Only the pair without the slow node can finish before the cancellation. The other two
+		// pairs share that node, so at most one of them has started.
 		if got := c.ended(0, task.GetId()); got.GetState() != pb.TaskState_TASK_STATE_CANCELLED || len(got.GetParts()) > 2 || got.GetEndedMs() == 0 {
 			t.Errorf("%v", got)
 		}
@@ -220,11 +221,12 @@ func TestRepairIsATask(t *testing.T) {
 	})
 }
 
-// A node that stops waits neither for its tasks nor for those who wait for one.
+// Shutdown waits neither for running tasks nor for clients that are long-polling them.
 func TestStopEndsTasks(t *testing.T) {
 	long.Test(t)
 	c := besideOthers(t, testcluster.Options{Nodes: 3, Configure: func(_ int, cfg *config.Config) {
-		cfg.RepairInterval, cfg.DrainTimeout = 0, 2*time.Minute // which would end any wait
+		// The long drain timeout cannot cut a wait short and hide it.
+		cfg.RepairInterval, cfg.DrainTimeout = 0, 2*time.Minute
 	}})
 	for from := range 3 {
 		for to := range 3 {

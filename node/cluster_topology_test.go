@@ -38,7 +38,7 @@ func (c *cluster) stage(at int, changes ...*pb.RingChange) error {
 	return err
 }
 
-// apply stages changes and waits until the ring has moved.
+// apply stages and applies ring changes, and waits for the rebalance to finish.
 func (c *cluster) apply(at int, changes ...*pb.RingChange) *ring.Epoch {
 	c.t.Helper()
 	if err := c.stage(at, changes...); err != nil {
@@ -47,7 +47,8 @@ func (c *cluster) apply(at int, changes ...*pb.RingChange) *ring.Epoch {
 	ctx, cancel := context.WithTimeout(context.Background(), time.Minute)
 	defer cancel()
 	resp, err := c.Admin(at).ApplyChanges(ctx, &pb.ApplyChangesRequest{})
-	for err != nil && ctx.Err() == nil { // on a busy machine members are taken for dead for a while, or get ready late
+	// On a busy machine, members may briefly appear dead or not ready.
+	for err != nil && ctx.Err() == nil {
 		time.Sleep(100 * time.Millisecond)
 		resp, err = c.Admin(at).ApplyChanges(ctx, &pb.ApplyChangesRequest{})
 	}
@@ -58,7 +59,7 @@ func (c *cluster) apply(at int, changes ...*pb.RingChange) *ring.Epoch {
 	return c.Node(at).Ring()
 }
 
-// moved waits until all nodes that run know an epoch, or a later one.
+// moved waits until all running nodes have reached at least the given epoch.
 func (c *cluster) moved(at int, epoch uint64) {
 	c.t.Helper()
 	c.EventuallyWithin(2*time.Minute, fmt.Sprintf("the move to epoch %d has ended", epoch),
@@ -93,7 +94,8 @@ func (c *cluster) onlyOnOwners(keys []storage.Key) {
 	})
 }
 
-// aborted begins a move that adds nodes, aborts it, and waits until they have said that they hold nothing for others.
+// aborted starts a rebalance that adds nodes, aborts it, and waits until those nodes report that
+// they have no data left to hand off.
 func (c *cluster) aborted(at int, nodes ...int) {
 	c.t.Helper()
 	var changes []*pb.RingChange
@@ -153,7 +155,8 @@ func TestTopologyChanges(t *testing.T) {
 	c.onlyOnOwners(keys)
 	check()
 
-	// n2 loses its disk. Under its old name it is refused until somebody says that it is to be replaced.
+	// n2 loses its disk. It cannot rejoin under its old name until an operator stages its
+	// replacement.
 	c.Crash(1)
 	c.Wipe(1)
 	c.Eventually("n2 is dead", func() bool { return c.Liveness(1, 0) == pb.Liveness_LIVENESS_DEAD })
@@ -323,7 +326,7 @@ func TestAutoJoin(t *testing.T) {
 	}
 }
 
-// What is taken back while an operator's apply waits for a node to be ready is not carried out.
+// A change that is withdrawn while ApplyChanges waits for a node to become ready is not applied.
 func TestUnstagedWhileApplying(t *testing.T) {
 	long.Test(t)
 	c := besideOthers(t, testcluster.Options{Nodes: 3, SpareNodes: 1, ManualMoves: true})

@@ -15,7 +15,8 @@ import (
 	"github.com/starling-db/starling/test/collector"
 )
 
-// TestTraces has a caller that is traced call in each way, and looks for what the nodes add to its traces.
+// TestTraces sends traced requests directly, through forwarding and in a session, and checks the
+// spans that the nodes add.
 func TestTraces(t *testing.T) {
 	to := collector.Start(t)
 	c := besideOthers(t, testcluster.Options{Nodes: 4, Configure: func(i int, cfg *config.Config) {

@@ -34,7 +34,7 @@ func (c *cluster) heavier(base *ring.Layout, node ring.NodeID) *ring.Layout {
 	return l
 }
 
-// holders are the nodes that have a version of an item on disk.
+// holders returns the nodes that store a version of an item.
 func (c *cluster) holders(k storage.Key) (out []ring.NodeID) {
 	c.t.Helper()
 	for i := range c.Size() {
@@ -68,7 +68,8 @@ func (c *cluster) teach(at int, e *ring.Epoch, err error) *ring.Epoch {
 	return e
 }
 
-// onlySourcesAnswer asks for pages that nobody may get, and for some that they may.
+// onlySourcesAnswer checks that a range streaming request succeeds only if a next owner sends it to
+// a current owner at the current epoch.
 func (c *cluster) onlySourcesAnswer(joint *ring.Epoch) {
 	c.t.Helper()
 	ctx, cancel := context.WithTimeout(context.Background(), callTimeout)
@@ -126,7 +127,7 @@ func TestMove(t *testing.T) {
 	joint, err := genesis.Begin(c.heavier(genesis.Base, c.ID(2)))
 	c.teach(0, joint, err)
 	c.onlySourcesAnswer(joint)
-	c.Crash(2) // which gets most of what moves
+	c.Crash(2) // this node receives most of the moving ranges
 	c.bring(2)
 	c.Eventually("nothing stands in the way of the commit", func() bool {
 		ctx, cancel := context.WithTimeout(context.Background(), 5*time.Second)
@@ -192,7 +193,8 @@ func TestDeadNodesAreNotAskedForProgress(t *testing.T) {
 	}})
 	c.Isolate(away)
 	c.Eventually("n5 is dead", func() bool { return c.Liveness(away, 0) == pb.Liveness_LIVENESS_DEAD })
-	c.hear(c.leaving(3, 1), 0) // the others learn of it by the question, and have pulled nothing then
+	// Peers learn the epoch from the poll, so they have streamed nothing yet.
+	c.hear(c.leaving(3, 1), 0)
 	began := time.Now()
 	if len(c.Node(0).Blocked(t.Context())) == 0 {
 		t.Error("nothing keeps the move from ending")

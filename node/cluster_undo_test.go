@@ -33,7 +33,7 @@ var undoPolicies = []pb.ConflictPolicy{
 type undoCluster struct {
 	*cluster
 	db  *client.Client
-	dir string // of the archive
+	dir string // the archive directory
 }
 
 func newUndoCluster(t *testing.T, policy pb.ConflictPolicy, more ...func(int, *config.Config)) *undoCluster {

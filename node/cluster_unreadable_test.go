@@ -12,7 +12,7 @@ import (
 	"github.com/starling-db/starling/storage"
 )
 
-// A node whose disk can't be read any more stops, and requests go to the others: none fails for it.
+// A node whose disk becomes unreadable stops. Requests fail over to the other nodes without errors.
 func TestUnreadableDisk(t *testing.T) {
 	c := newCluster(t, testcluster.Options{Nodes: 3, Configure: func(_ int, cfg *config.Config) {
 		cfg.ItemCacheBytes, cfg.CacheBytes, cfg.MemTableBytes = 0, 1<<20, 1<<20

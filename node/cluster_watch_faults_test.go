@@ -178,7 +178,7 @@ func TestWatchAfterADiskRollback(t *testing.T) {
 	c.Stop(1)
 	putBack := c.SnapshotDisk(1)
 	c.bring(1)
-	c.archived(0) // the first slices after a restart contain the writes of all nodes
+	c.archived(0) // the first log segments after a restart contain the writes of all nodes
 	start := nextSecond()
 	c.put(1, &pb.PutRequest{Key: key("k", ""), Value: []byte("v"), Options: &pb.WriteOptions{W: replicas(3)}})
 	c.archived(0)

@@ -17,20 +17,20 @@ import (
 	"github.com/starling-db/starling/test/long"
 )
 
-// watching keeps what a watch has returned so far.
+// watching records the events and checkpoints that a watch has delivered.
 type watching struct {
 	c      *cluster
 	cancel context.CancelFunc
 	done   chan struct{}
 
 	mu     sync.Mutex
-	last   map[string]client.Event // by partition key, the latest
+	last   map[string]client.Event // latest event by partition key
 	seen   map[string]bool         // all values
 	untils []time.Time
 	err    error
 }
 
-// watch begins to watch a bucket, and returns when the stream has said where it starts.
+// watch starts watching a bucket and waits for the first checkpoint or an error.
 func (c *cluster) watch(from *client.Client, bucket string, o client.WatchOptions) *watching {
 	c.t.Helper()
 	ctx, cancel := context.WithCancel(context.Background())
@@ -81,7 +81,7 @@ func (w *watching) checkpoints() []time.Time {
 	return slices.Clone(w.untils)
 }
 
-// values are the latest ones, by partition key.
+// values returns the latest value of each live item, by partition key.
 func (w *watching) values() map[string]string {
 	w.mu.Lock()
 	defer w.mu.Unlock()
@@ -94,7 +94,7 @@ func (w *watching) values() map[string]string {
 	return out
 }
 
-// reaches waits until the stream has a checkpoint behind a time.
+// reaches waits until the watch has delivered a checkpoint after the given time.
 func (w *watching) reaches(at time.Time) {
 	w.c.t.Helper()
 	w.c.soon("a checkpoint behind "+at.Format(time.TimeOnly), func() bool {
@@ -188,7 +188,7 @@ func TestWatchWhenANodeLeaves(t *testing.T) {
 	long.Test(t)
 	c := besideOthers(t, testcluster.Options{Nodes: 4, Configure: patient(newArchive(t))})
 	c.archiving(true)
-	c.archived(0) // at first each node archives whatever changes, also what others wrote
+	c.archived(0) // initially each node also archives writes that other nodes coordinated
 	from := c.Client()
 	w := c.watch(from, "", client.WatchOptions{})
 	want := map[string]string{}
@@ -212,7 +212,8 @@ func TestWatchWhenANodeLeaves(t *testing.T) {
 	}
 }
 
-// TestWatchFromTheBeginning brings a copy of a bucket up to date: what was there, what changes, and what goes.
+// TestWatchFromTheBeginning builds a copy of a bucket from a watch: first the existing items, then
+// updates, deletes and expirations.
 func TestWatchFromTheBeginning(t *testing.T) {
 	c := besideOthers(t, testcluster.Options{Nodes: 3, Configure: patient(newArchive(t))})
 	from := c.Client()
@@ -274,7 +275,7 @@ func TestWatchOfALargeItem(t *testing.T) {
 	c := newCluster(t, testcluster.Options{Nodes: 1, Configure: patient(newArchive(t))})
 	c.archiving(true)
 	from := c.Client()
-	large := strings.Repeat("large", 1<<20) // more than gRPC takes unless told otherwise
+	large := strings.Repeat("large", 1<<20) // exceeds gRPC's default message size limit
 	set := func(value string) {
 		t.Helper()
 		_, err := from.Set(t.Context(), "", client.NewKey("a", ""), []byte(value), client.Timeout(callTimeout))
@@ -317,7 +318,8 @@ func TestWatchRefuses(t *testing.T) {
 	}
 }
 
-// TestWatchOfARestoredBucket: what was restored makes no events, so nobody goes on from before that.
+// TestWatchOfARestoredBucket checks that a watch cannot resume from before a restore, because
+// restored items produce no events.
 func TestWatchOfARestoredBucket(t *testing.T) {
 	c := besideOthers(t, testcluster.Options{Nodes: 1, Configure: patient(newArchive(t))})
 	c.archiving(true)

@@ -43,7 +43,7 @@ func TestWatermarksDuringPartitionSplit(t *testing.T) {
 	if err := n.VouchFor(t.Context(), 0, math.MaxUint64, floor); err != nil {
 		t.Fatal(err)
 	}
-	_ = n.DropPartition(t.Context(), stable, changed) // its items stay: the epoch is over
+	_ = n.DropPartition(t.Context(), stable, changed) // the epoch is stale, so the items are kept
 	want(false)
 }
 

@@ -14,7 +14,8 @@ import (
 	"github.com/starling-db/starling/test/long"
 )
 
-// departs waits until a node stops because it has left, and says whether its directory is empty then.
+// departs waits until a node stops because it has left the cluster, and reports whether its data
+// directory was then wiped.
 func (c *cluster) departs(i int) (renewed bool) {
 	c.t.Helper()
 	n := c.Node(i)
@@ -34,7 +35,8 @@ func (c *cluster) departs(i int) (renewed bool) {
 	return renewed
 }
 
-// stays starts a node, and looks whether it goes on, with its data, while it has every occasion to stop.
+// stays starts a node and checks that it keeps running, and keeps its data, over several ring check
+// intervals.
 func (c *cluster) stays(i int, why string) {
 	c.t.Helper()
 	id := c.ID(i)
@@ -96,7 +98,8 @@ func TestRenewal(t *testing.T) {
 	}
 }
 
-// The same name and the same addresses, but not the cluster that the node has left.
+// A departed node must not wipe its data on reaching a different cluster with the same name and
+// addresses.
 func TestNoWipeInAnotherCluster(t *testing.T) {
 	long.Test(t)
 	c := besideOthers(t, testcluster.Options{Nodes: 3, SpareNodes: 1, Configure: func(_ int, cfg *config.Config) { cfg.Renew = true }})
@@ -122,7 +125,8 @@ func TestNoWipeWithPendingHints(t *testing.T) {
 	for _, kind := range []pb.RingChange_Kind{pb.RingChange_KIND_LEAVE, pb.RingChange_KIND_REMOVE} {
 		t.Run(kind.String(), func(t *testing.T) {
 			c := besideOthers(t, testcluster.Options{Configure: func(i int, cfg *config.Config) {
-				cfg.Renew, cfg.Zone = true, []string{"a", "b", "c", "c", "c"}[i] // n4 and n5 own nothing together
+				// n4 and n5 share no partition.
+				cfg.Renew, cfg.Zone = true, []string{"a", "b", "c", "c", "c"}[i]
 			}})
 			dead := func(i int) {
 				c.Crash(i)
@@ -146,7 +150,8 @@ func TestNoWipeWithPendingHints(t *testing.T) {
 				c.stays(3, "it keeps hints for n5")
 			}
 			c.Start(4)
-			if !c.departs(3) { // the process that has handed over
+			// The process that handed off the hints may leave the wipe to the next.
+			if !c.departs(3) {
 				c.Start(3)
 				if !c.departs(3) {
 					t.Error("the data stays, and nobody needs it")

@@ -13,7 +13,8 @@ import (
 	"github.com/starling-db/starling/test/memcluster"
 )
 
-// TestDrillMetrics records drills, also by other nodes, and has metrics hold them against what is wanted of buckets.
+// TestDrillMetrics records drills, including through other nodes, and checks that the metrics
+// compare them with the buckets' recovery objectives.
 func TestDrillMetrics(t *testing.T) {
 	configure, dir := newArchive(t), ""
 	synctest.Test(t, func(t *testing.T) {

@@ -30,10 +30,10 @@ func (n *Node) BucketID(name string) uint64 {
 	return b.ID
 }
 
-// Ring is the epoch that the node has.
+// Ring returns the node's current ring epoch.
 func (n *Node) Ring() *ring.Epoch { return n.metadataManager.Epoch() }
 
-// Hear has the node hear of a decided epoch, as gossip would tell it.
+// Hear merges a committed epoch into the node's cluster metadata, as if it had arrived by gossip.
 func (n *Node) Hear(ctx context.Context, e *ring.Epoch) error {
 	doc := new(pb.ClusterDocument)
 	if err := proto.Unmarshal(n.metadataManager.EncodedDocument(), doc); err != nil {
@@ -48,12 +48,14 @@ func (n *Node) Hear(ctx context.Context, e *ring.Epoch) error {
 	return err
 }
 
-// Heard reports whether the present process of a member has told this node how far its clock has come.
+// Heard reports whether this node has recorded the latest HLC upper bound of the other node's
+// current process.
 func (n *Node) Heard(other *Node) bool {
 	return n.rollbackDetector.PeerClockBound(other.id, other.store.ProcessID()) >= other.store.HLCBound()
 }
 
-// SendHint hands an item's state to a node as a hint, named with an epoch.
+// SendHint sends an item's state to another node in a hinted handoff request tagged with the given
+// epoch.
 func (n *Node) SendHint(ctx context.Context, to ring.NodeID, epoch uint64, item causal.ItemKey, s causal.State) error {
 	_, err := n.peers.CallBulk(ctx, to, &pb.PeerRequest{Epoch: epoch, Body: &pb.PeerRequest_Handoff{Handoff: &pb.Handoff{
 		Item: replica.ItemAddress(item), State: causal.AppendState(nil, s), Conflict: metadata.PolicyToProto(causal.Siblings), N: 3,
@@ -61,13 +63,15 @@ func (n *Node) SendHint(ctx context.Context, to ring.NodeID, epoch uint64, item 
 	return err
 }
 
-// Blocked says what a commit of the move under way waits for, as this node hears from the others.
+// Blocked polls the other nodes and returns the conditions that block the commit of the current
+// rebalance.
 func (n *Node) Blocked(ctx context.Context) []ring.Block {
 	return n.rangeStreamer.PollCommitBlockers(ctx, transfer.NewTracker(n.metadataManager.Epoch(),
 		n.metadataManager.Snapshot().DistinctQuorums()))
 }
 
-// AskPage asks another node for the first page of a partition at N=3, as one that planned at an epoch.
+// AskPage requests the first page of partition p at N=3 from source, tagging the request with the
+// given epoch.
 func (n *Node) AskPage(ctx context.Context, source ring.NodeID, epoch uint64, p int) error {
 	first, last := n.metadataManager.Epoch().PartitionRange(p)
 	_, err := n.rangeStreamer.FetchPage(ctx, source, epoch,
@@ -89,10 +93,11 @@ func (n *Node) ToldIncomplete(ctx context.Context, by ring.NodeID, item causal.I
 	return one.Incomplete, all.Incomplete, err
 }
 
-// Pulling is how far the node's pull has come.
+// Pulling returns the progress of the node's range streaming.
 func (n *Node) Pulling() transfer.Progress { return n.rangeStreamer.StreamProgress() }
 
-// Vouch asks the node to attest a time, as one that leads a round at the present epoch.
+// Vouch asks the node to close a timestamp, as the leader of a watermark round at the current epoch
+// would.
 func (n *Node) Vouch(ctx context.Context, through causal.HLC) error {
 	at, err := n.clockGuard.NowAfter(through)
 	if err == nil {
@@ -102,33 +107,35 @@ func (n *Node) Vouch(ctx context.Context, through causal.HLC) error {
 	return err
 }
 
-// Stamp is a new reading of the node's clock.
+// Stamp returns a new timestamp from the node's HLC.
 func (n *Node) Stamp() (causal.HLC, error) { return n.clockGuard.NowAfter(0) }
 
-// GiveUp has the node note that another one never comes back.
+// GiveUp declares another node permanently dead.
 func (n *Node) GiveUp(ctx context.Context, id ring.NodeID) error {
 	return n.metadataManager.DeclareDead(ctx, false, id)
 }
 
-// HoldClaims keeps the node from changing what it claims, until release is called.
+// HoldClaims blocks changes to the node's replica watermarks until release is called.
 func (n *Node) HoldClaims() (release func()) {
 	return n.watermarkGuard.Lock()
 }
 
-// RebuildAll has the node find that its disk is an old one.
+// RebuildAll simulates the detection of a disk rollback, which makes the node rebuild all its
+// replicas.
 func (n *Node) RebuildAll() {
 	if n.rollbackDetector.CheckClockRollback(n.store.HLCBound()) {
 		n.rollbackDetector.HandleRollback()
 	}
 }
 
-// VouchFor raises what the node claims of a partition at N=3 as when that has been pulled whole.
+// VouchFor advances the low watermark of a token range at N=3, as if the range had been fully
+// streamed.
 func (n *Node) VouchFor(ctx context.Context, first, last ring.Token, floor causal.HLC) error {
 	w := transfer.Task{Transfer: storage.Transfer{First: uint64(first), Last: uint64(last), Group: 3}}
 	return n.watermarks.AdvanceStreamedWatermarks(ctx, []transfer.WatermarkUpdate{{Task: w, LowWatermark: floor}})
 }
 
-// DropPartition drops a partition at N=3 as was planned at an epoch.
+// DropPartition drops partition p at N=3, as if the drop had been planned at epoch e.
 func (n *Node) DropPartition(ctx context.Context, e *ring.Epoch, p int) error {
 	first, last := e.PartitionRange(p)
 	_, err := n.rangeStreamer.DropRange(ctx, e, transfer.Range{Partition: p, Group: 3, First: uint64(first),
@@ -136,7 +143,7 @@ func (n *Node) DropPartition(ctx context.Context, e *ring.Epoch, p int) error {
 	return err
 }
 
-// Floor is what the node claims at N=3 of the partition that a token is in.
+// Floor returns the node's low watermark at N=3 for the partition that contains a token.
 func (n *Node) Floor(t ring.Token) causal.HLC {
 	return n.store.WatermarksFor(3, uint64(t)).LowWatermark
 }
@@ -154,12 +161,13 @@ func (n *Node) RebuildFurther(ctx context.Context, e *ring.Epoch, p int) bool {
 	return n.store.WatermarksFor(3, uint64(first)).Rebuilding
 }
 
-// ProgressAtStart is what the node says of moves before it has found out what is to be pulled.
+// ProgressAtStart returns the rebalance progress that the node reports before it has planned which
+// ranges to stream.
 func (n *Node) ProgressAtStart() *pb.MoveProgress {
 	return n.rangeStreamer.ProgressForEpochs(0, 0)
 }
 
-// TakeRoom takes all that large requests may have, until giveBack.
+// TakeRoom reserves the entire memory quota for large requests until giveBack is called.
 func (n *Node) TakeRoom(t interface{ Fatal(...any) }) (giveBack func()) {
 	var s inflight.Reservation
 	ctx, cancel := context.WithTimeout(context.Background(), time.Minute)
@@ -170,7 +178,8 @@ func (n *Node) TakeRoom(t interface{ Fatal(...any) }) (giveBack func()) {
 	return s.Release
 }
 
-// Keys are how many secrets the node shares with others, and which of them seals its gossip: 1 is the first, 0 none.
+// Keys returns the number of shared cluster keys and the 1-based index of the key that encrypts
+// gossip, or 0 if gossip is not encrypted.
 func (n *Node) Keys() (shared, inUse int) {
 	keys := n.accessControl.Manager().Keys()
 	if k, used := keys.Active(n.opts.Now()); used && n.membership.Stats().Encrypted {
@@ -179,17 +188,17 @@ func (n *Node) Keys() (shared, inUse int) {
 	return len(keys), inUse
 }
 
-// Change has the owners of an item in a linear bucket agree on a change, with this node as coordinator.
+// Change performs a linearizable write with this node as the coordinator.
 func (n *Node) Change(ctx context.Context, req coordinator.ChangeRequest) (coordinator.ChangeResult, error) {
 	return n.coordinator.Change(ctx, req)
 }
 
-// GetLatest reads such an item.
+// GetLatest performs a linearizable read with this node as the coordinator.
 func (n *Node) GetLatest(ctx context.Context, req coordinator.GetRequest) (coordinator.GetResult, error) {
 	return n.coordinator.GetLinearizable(ctx, req)
 }
 
-// StartVote asks the node's copy of such an item for its vote.
+// StartVote delivers a Paxos message to the node's local acceptor.
 func (n *Node) StartVote(
 	ctx context.Context, v storage.VoteRequest,
 ) (register.Answer[causal.State], storage.Commit, error) {

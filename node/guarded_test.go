@@ -19,7 +19,7 @@ import (
 	pb "github.com/starling-db/starling/proto/starling/v1"
 )
 
-// guarded is a cluster of one node that takes only TLS, and gives users only their rights.
+// guarded is a single-node cluster that requires TLS and enforces permissions.
 type guarded struct {
 	*Node
 	t         testing.TB
@@ -62,10 +62,10 @@ func startGuardedWith(t testing.TB, o Options, change func(*config.Config)) *gua
 
 func asItIs(*config.Config) {}
 
-// in is the node for a subtest.
+// in returns a view of the node that reports failures to the subtest t.
 func (g *guarded) in(t testing.TB) *guarded { return &guarded{g.Node, t, g.authority, g.ca} }
 
-// kv makes the calls of a user.
+// kv returns a KV client that authenticates as the named user.
 func (g *guarded) kv(name string) pb.KVClient {
 	return pb.NewKVClient(g.conn(g.as(user(name), time.Hour)))
 }
@@ -81,7 +81,7 @@ func itemKey(partition string) *pb.ItemKey {
 	return &pb.ItemKey{PartitionKey: []byte(partition)}
 }
 
-// user is who a user of the cluster is, and member who a node is.
+// user returns the certificate identity of a user of the test cluster.
 func user(name string) identity.Name {
 	return identity.Name{Cluster: "starling", Kind: identity.User, Name: name}
 }
@@ -90,7 +90,8 @@ func member(name string) identity.Name {
 	return identity.Name{Cluster: "starling", Kind: identity.Node, Name: name}
 }
 
-// as is the TLS of somebody with a certificate of the cluster's CA; the zero value has none.
+// as returns a client TLS configuration with a certificate for who, issued by the cluster's CA. If
+// who is zero, it has no certificate.
 func (g *guarded) as(who identity.Name, life time.Duration) *tls.Config {
 	g.t.Helper()
 	c := &tls.Config{InsecureSkipVerify: true}
@@ -105,12 +106,13 @@ func (g *guarded) as(who identity.Name, life time.Duration) *tls.Config {
 	if err != nil {
 		g.t.Fatal(err)
 	}
-	// The node is to judge the certificate: otherwise one of a CA that it does not name would not even be shown.
+	// Always present the certificate, so that the node validates it. By default, crypto/tls
+	// withholds a certificate whose CA the server does not list.
 	c.GetClientCertificate = func(*tls.CertificateRequestInfo) (*tls.Certificate, error) { return &cert, nil }
 	return c
 }
 
-// conn is a connection to the client port.
+// conn opens a connection to the client port.
 func (g *guarded) conn(c *tls.Config) *grpc.ClientConn {
 	g.t.Helper()
 	conn, err := grpc.NewClient(g.Addrs().Client, grpc.WithTransportCredentials(credentials.NewTLS(c)))
@@ -121,13 +123,14 @@ func (g *guarded) conn(c *tls.Config) *grpc.ClientConn {
 	return conn
 }
 
-// ports are all that listen for connections, by name.
+// ports returns the node's listening addresses by port name.
 func (g *guarded) ports() map[string]string {
 	a := g.Addrs()
 	return map[string]string{"client": a.Client, "peer": a.Peer, "gossip": a.Gossip, "http": a.HTTP}
 }
 
-// ends reports whether the other side closes a connection in time. It reads what comes before.
+// ends reports whether the peer closes a connection within the timeout. It discards any data
+// received.
 func ends(conn net.Conn, in time.Duration) bool {
 	_ = conn.SetReadDeadline(time.Now().Add(in))
 	_, err := io.Copy(io.Discard, conn)

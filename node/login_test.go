@@ -49,11 +49,12 @@ func (l *lockedBuffer) String() string {
 	return l.b.String()
 }
 
-// withLogins is a cluster of one node that lets in only users, who may log in.
+// withLogins is a single-node cluster that requires authentication and supports password logins.
 type withLogins struct {
 	*guarded
 	log lockedBuffer
-	// admin has the certificate of that user, and anybody only that of the CA.
+	// Certificate directories. Both contain the CA certificate; admin also contains the certificate
+	// and key of the admin user.
 	admin, anybody string
 }
 
@@ -113,7 +114,7 @@ func (g *withLogins) mustOpen(dir string, opts ...client.Option) *client.Client 
 	return c
 }
 
-// get asks the HTTP port, with a token if there is one.
+// get sends a GET request to the HTTP port, with a bearer token unless token is empty.
 func (g *withLogins) get(path, token string) (code int, body string) {
 	g.t.Helper()
 	security, err := client.LoadTLS(g.anybody)
@@ -140,7 +141,7 @@ func (g *withLogins) get(path, token string) (code int, body string) {
 	return reply.StatusCode, string(raw)
 }
 
-// stream opens a stream with a token that no client renews.
+// stream opens a raw stream with a fixed token that is never refreshed.
 func (g *withLogins) stream(token string) grpc.BidiStreamingClient[reflectionpb.ServerReflectionRequest, reflectionpb.ServerReflectionResponse] {
 	g.t.Helper()
 	security, err := client.LoadTLS(g.anybody)
@@ -163,7 +164,8 @@ func says(s string) func(context.Context) (string, error) {
 	return func(context.Context) (string, error) { return s, nil }
 }
 
-// TestTokenAuthentication has a user without a certificate read, write and ask on a stream, until the token is void.
+// TestTokenAuthentication checks that a user without a certificate can read, write and use a stream
+// until a password change invalidates the token.
 func TestTokenAuthentication(t *testing.T) {
 	const password = "correct horse battery"
 	g, ctx := startWithLogins(t), t.Context()
@@ -210,7 +212,8 @@ func TestTokenAuthentication(t *testing.T) {
 			t.Errorf("%s: %v", what, err)
 		}
 	}
-	// A token says who calls, also over a connection with the certificate of somebody else.
+	// A token determines the caller's identity, even if the connection has another user's
+	// certificate.
 	if _, err := g.mustOpen(g.admin, client.WithToken(says(token.Text()))).ListRights(ctx); !errors.Is(err, client.ErrPermission) {
 		t.Errorf("admin's certificate with ann's token: %v", err)
 	}
@@ -241,7 +244,8 @@ func TestTokenAuthentication(t *testing.T) {
 	}
 }
 
-// TestNewToken has a client go on when the token that it uses expires: its function returns another one.
+// TestNewToken checks that a client keeps working when its token expires, by getting a new one from
+// its callback.
 func TestNewToken(t *testing.T) {
 	long.Test(t)
 	g, ctx := startWithLogins(t), t.Context()
@@ -251,7 +255,7 @@ func TestNewToken(t *testing.T) {
 		asked++
 		ttl := time.Hour
 		if asked == 1 {
-			ttl = 12 * time.Second // more than the age at which a client tries another
+			ttl = 12 * time.Second // exceeds the minimum age at which a client refreshes a token
 		}
 		token, err := admin.CreateToken(ctx, "admin", ttl)
 		return token.Text(), err
@@ -270,7 +274,8 @@ func TestNewToken(t *testing.T) {
 	}
 }
 
-// TestSecretsAreNotDisclosed plants secrets, has all go wrong that may, and looks for them in whatever the node tells.
+// TestSecretsAreNotDisclosed passes known secrets through many error paths and checks that they
+// appear in no response, log or metric.
 func TestSecretsAreNotDisclosed(t *testing.T) {
 	const password, wrong = "planted-password-1", "planted-wrong-password-2"
 	g, ctx := startWithLogins(t), t.Context()
@@ -383,7 +388,7 @@ func TestTokenCreationPermissions(t *testing.T) {
 	}
 }
 
-// TestSecretsNeedTLS has a client keep passwords and tokens off plaintext.
+// TestSecretsNeedTLS checks that the client refuses to send passwords or tokens without TLS.
 func TestSecretsNeedTLS(t *testing.T) {
 	n := startAlone(t, func(c *config.Config) { c.Insecure = true })
 	<-n.Ready()

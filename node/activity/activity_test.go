@@ -32,7 +32,7 @@ func mustWindow(t *testing.T, now time.Time, length time.Duration) Window {
 }
 
 func TestWindow(t *testing.T) {
-	now := noon.Add(7*time.Minute + 31*time.Second) // the sample of 12:07:30 has not settled
+	now := noon.Add(7*time.Minute + 31*time.Second) // the 12:07:30 sample may not be recorded yet
 	for length, want := range map[time.Duration]int{
 		0: 0, time.Second: 1, 15 * time.Minute: 90, time.Hour: 60, 6 * time.Hour: 72, 24 * time.Hour: 72,
 	} {

@@ -7,7 +7,7 @@ import (
 	"github.com/starling-db/starling/ring"
 )
 
-// All pairs come up once, and no node is in two of a round.
+// Every pair is scheduled exactly once, and no node appears in two pairs of the same round.
 func TestRounds(t *testing.T) {
 	for n := range 10 {
 		members := make([]ring.NodeID, n)

@@ -12,7 +12,7 @@ import (
 	"github.com/starling-db/starling/internal/security/tlsconn"
 )
 
-// When a port is full, a new connection replaces the one that has been silent for longest, unless all are busy.
+// At the connection limit, a new connection evicts the longest-idle one, unless all are active.
 func TestCrowd(t *testing.T) {
 	inner, err := net.Listen("tcp", "127.0.0.1:0")
 	if err != nil {
@@ -59,7 +59,7 @@ func TestCrowd(t *testing.T) {
 			t.Errorf("connection %d has gone: %v", i, err)
 		}
 	}
-	// Now all have just said something.
+	// All connections are now recently active.
 	one, _ := net.Pipe()
 	newcomer := &trackedConn{Conn: one, listener: l}
 	newcomer.lastActive.Store(int64(now + minIdleBeforeEviction - time.Millisecond))
@@ -79,7 +79,7 @@ func TestCrowd(t *testing.T) {
 	}
 }
 
-// seeming is a connection that seems to come from an address.
+// seeming is a connection with a fake remote address.
 type seeming struct {
 	net.Conn
 	from string
@@ -89,7 +89,8 @@ func (s seeming) RemoteAddr() net.Addr {
 	return net.TCPAddrFromAddrPort(netip.MustParseAddrPort(s.from))
 }
 
-// One public address can't take a port from the others. A private one may stand for all clients there are.
+// A single public address cannot exhaust a port's connections. Private addresses are exempt,
+// because all clients may share one.
 func TestPerAddressConnectionLimit(t *testing.T) {
 	for _, c := range []struct {
 		name       string
@@ -141,14 +142,15 @@ func TestPerAddressConnectionLimit(t *testing.T) {
 	}
 }
 
-// given is a listener that has these connections.
+// given is a listener that accepts the connections sent on the channel.
 type given chan net.Conn
 
 func (g given) Accept() (net.Conn, error) { return <-g, nil }
 func (given) Close() error                { return nil }
 func (given) Addr() net.Addr              { return nil }
 
-// An idle TLS handshake makes room at once, and a connection that has finished its handshake stays.
+// A connection with a stalled TLS handshake can be evicted immediately. One that has just finished
+// its handshake cannot.
 func TestHandshakingConnectionsAreEvicted(t *testing.T) {
 	now := time.Second
 	l := NewLimitListener(make(given), 1, 0, func() time.Duration { now += time.Millisecond; return now }, NewRejectionCounter("test", slog.New(slog.DiscardHandler)))

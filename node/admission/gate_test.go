@@ -34,7 +34,7 @@ func (n *fakeNode) Name(id ring.NodeID) string                           { retur
 func (n *fakeNode) KeyToken(string, []byte) uint64                       { return 7 }
 func (n *fakeNode) Authorize(context.Context, string, string, any) error { return nil }
 
-// TestEnter has a node that is not ready, then one that is, let calls of each kind in.
+// TestEnter checks which kinds of call are admitted before and after the node becomes ready.
 func TestEnter(t *testing.T) {
 	node := &fakeNode{notReady: "it is starting"}
 	g := New(Options{
@@ -49,7 +49,7 @@ func TestEnter(t *testing.T) {
 		for _, c := range []struct {
 			method  string
 			req     any
-			unready bool // it is let in all the same
+			unready bool // admitted even if the node is not ready
 		}{
 			{pb.KV_Get_FullMethodName, &pb.GetRequest{}, false},
 			{auth.LocalReadMethod, &pb.OwnRequest{}, false},
@@ -81,7 +81,8 @@ func TestEnter(t *testing.T) {
 	}
 }
 
-// TestLatencyIncludesQueueTime has a request that took no time, but had come long before.
+// TestLatencyIncludesQueueTime runs a request that completes instantly but was received an hour
+// earlier.
 func TestLatencyIncludesQueueTime(t *testing.T) {
 	node := &fakeNode{}
 	g := New(Options{
@@ -95,7 +96,8 @@ func TestLatencyIncludesQueueTime(t *testing.T) {
 	}
 }
 
-// deadlineContext is a context that tells its deadline and does nothing when it has passed, as that of a session's call.
+// deadlineContext reports a deadline but is not canceled when it passes, like the context of a
+// session call.
 type deadlineContext struct {
 	context.Context
 	deadline time.Time
@@ -130,7 +132,7 @@ func TestWithDeadline(t *testing.T) {
 	}
 }
 
-// userContext is the context of calls that a user makes over TLS.
+// userContext returns the context of a call that the named user makes over TLS.
 func userContext(t testing.TB, name string) context.Context {
 	t.Helper()
 	near, far := net.Pipe()
@@ -156,8 +158,8 @@ func newGate(users bool) *Gate {
 	})
 }
 
-// TestPerUserLimit has one user request the node's whole capacity. The limit of half the capacity
-// applies only if the node distinguishes users.
+// TestPerUserLimit checks the per-user limit by requesting the node's whole capacity as one user.
+// The limit of half the capacity applies only if the node distinguishes users.
 func TestPerUserLimit(t *testing.T) {
 	for _, c := range []struct {
 		name  string
@@ -213,7 +215,7 @@ func TestPerUserLimit(t *testing.T) {
 	}
 }
 
-// BenchmarkEnter is what it costs to let a get in, and to tell users apart.
+// BenchmarkEnter measures the cost of admitting a get, with and without per-user accounting.
 func BenchmarkEnter(b *testing.B) {
 	for _, users := range []bool{false, true} {
 		b.Run(fmt.Sprintf("users=%t", users), func(b *testing.B) {

@@ -11,13 +11,14 @@ import (
 	pb "github.com/starling-db/starling/proto/starling/v1"
 )
 
-// newExplain is a coordination with one replica, which answers at its end.
+// newExplain returns the trace of a coordinator operation that ends when its only replica replies.
 func newExplain(node string, took time.Duration) *pb.Explain {
 	us := uint64(took.Microseconds())
 	return &pb.Explain{DurationUs: us, Token: 7, Replicas: []*pb.ReplicaTrace{{Node: node, AnsweredUs: us}}}
 }
 
-// TestSlowRequestReports has requests of one or more parts end after 1 s, and looks at who is told what.
+// TestSlowRequestReports runs 1 s requests with varying steps and checks the reports that the slow
+// log and the tracer receive.
 func TestSlowRequestReports(t *testing.T) {
 	const ms = time.Millisecond
 	step := func(node string, took time.Duration) func(context.Context) {
@@ -27,7 +28,7 @@ func TestSlowRequestReports(t *testing.T) {
 		slow     time.Duration
 		traced   bool
 		steps    []func(context.Context)
-		told     string // "s": as a slow one, "t": as a traced one
+		told     string // "s": reported to the slow log; "t": to the tracer
 		replicas []uint64
 	}{
 		"quick":                   {slow: 2 * time.Second, steps: []func(context.Context){step("a", 10*ms)}},
@@ -67,7 +68,7 @@ func TestSlowRequestReports(t *testing.T) {
 				if !slices.Equal(replicas, c.replicas) || last.GetDurationUs() != 1e6 || last.GetOutcome() != "INTERNAL" || last.GetBucket() != "default" || last.GetToken() != 7 {
 					t.Errorf("%v", last)
 				}
-				RecordExplain(call, newExplain("late", ms)) // changes nothing of what was told
+				RecordExplain(call, newExplain("late", ms)) // must not modify the delivered report
 				if len(last.GetExplain().GetReplicas()) != len(c.replicas) {
 					t.Error("what was told has changed")
 				}

@@ -8,7 +8,7 @@ import (
 	pb "github.com/starling-db/starling/proto/starling/v1"
 )
 
-// Calls that wait have a bound of their own, and take no room from those that are at work.
+// WaitChange calls have their own limit and do not occupy the slots of regular requests.
 func TestWaitChangeTakesNoRequestSlot(t *testing.T) {
 	g, ctx := newGate(false), userContext(t, "ann")
 	enter := func() (done func(error) error, err error) {

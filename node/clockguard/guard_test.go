@@ -14,7 +14,8 @@ import (
 	"github.com/starling-db/starling/storage"
 )
 
-// No time that a clock showed while it was wrong becomes a bound, whenever it is set: a node would wait for that time.
+// A reading from a wrong clock must never become the HLC upper bound, no matter when the clock
+// jumps. Otherwise the node would have to wait until that time.
 func TestBoundOfAWrongClock(t *testing.T) {
 	store, err := storage.Open(storage.Options{Dir: "data", FS: vfs.NewMem(), CacheBytes: 1 << 20, MemTableBytes: 1 << 20})
 	if err != nil {
@@ -23,7 +24,7 @@ func TestBoundOfAWrongClock(t *testing.T) {
 	defer store.Close()
 	const offset = 500 * time.Millisecond
 	begun := time.UnixMilli(1e12)
-	var looks, right atomic.Int64 // the clock shows the right time so often, and an hour more from then on
+	var looks, right atomic.Int64 // readings taken, and readings before the clock jumps 1 h
 	clock := causal.NewClock(func() time.Time {
 		if looks.Add(1) > right.Load() {
 			return begun.Add(time.Hour)

@@ -8,7 +8,7 @@ import (
 	"github.com/starling-db/starling/ring"
 )
 
-// Of what a node says of itself the latest counts, however late the rest arrives.
+// A node's most recent readiness report wins, even if older reports arrive after it.
 func TestReadiness(t *testing.T) {
 	type said struct {
 		ready bool
@@ -40,11 +40,11 @@ func TestReadiness(t *testing.T) {
 	}
 }
 
-// Gossip may bring word of the past: a node that was called ready is asked before it counts as not ready.
+// Gossip may be stale, so a node that was ready is probed before it is marked as not ready.
 func TestOldGossipIsChecked(t *testing.T) {
 	now := func() time.Duration { return 9 }
 	for name, test := range map[string]struct {
-		answers, ready bool // what the node does when it is asked, and says then
+		answers, ready bool // whether the node answers the probe, and what it reports
 		unready        bool
 	}{
 		"old news":      {answers: true, ready: true},

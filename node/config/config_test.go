@@ -15,7 +15,7 @@ import (
 	"github.com/spf13/pflag"
 )
 
-// load writes the YAML to a file and loads it with the other two.
+// load writes the YAML to a file and loads a configuration from that file, args and environ.
 func load(t *testing.T, args, environ []string, yaml string) (Config, error) {
 	t.Helper()
 	flags := pflag.NewFlagSet("server", pflag.ContinueOnError)

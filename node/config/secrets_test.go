@@ -22,7 +22,8 @@ func TestWithoutSecrets(t *testing.T) {
 	}
 }
 
-// TestNamed: a setting whose text is checked against a few words names nothing. All other texts do.
+// TestNamed checks that Named lists every text or list setting, except the keyword-like ones below,
+// which cannot identify a machine or directory.
 func TestNamed(t *testing.T) {
 	words := []string{"console", "pprof", "tls", "client-tls", "auth", "insecure", "auto-join", "renew", "hedge",
 		"repair-window", "drills", "log-level", "log-format"}

@@ -39,7 +39,7 @@ func TestWindow(t *testing.T) {
 	}
 }
 
-// It is the clock of the place that counts.
+// A window is evaluated in the time zone of the given time.
 func TestWindowIsLocal(t *testing.T) {
 	w, err := ParseWindow("22:00-06:00")
 	if err != nil {

@@ -53,7 +53,7 @@ func TestInjectedFaultEnds(t *testing.T) {
 		if _, err := c.Write([]byte("e")); !errors.Is(err, net.ErrClosed) {
 			t.Errorf("closed: %v", err)
 		}
-		time.Sleep(time.Minute) // until its timer has ended
+		time.Sleep(time.Minute) // let the fault's timer expire
 	})
 }
 

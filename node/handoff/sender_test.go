@@ -7,7 +7,8 @@ import (
 	"github.com/starling-db/starling/storage"
 )
 
-// A hint stays its target's as long as the owners are those for whom its oldest write was planned.
+// A hint remains addressed to its original target as long as the owners have not changed since the
+// epoch of its oldest write.
 func TestOwnersChangedSinceHint(t *testing.T) {
 	var members []ring.Member
 	for i := range 7 {

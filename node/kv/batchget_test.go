@@ -13,8 +13,8 @@ import (
 	pb "github.com/starling-db/starling/proto/starling/v1"
 )
 
-// However large the items are, a response stays within its limit, or holds one item; and whoever asks again for what
-// was left out gets all of it.
+// For any item size, a response either stays within its limit or holds a single item. A client that
+// retries the omitted items eventually gets all of them.
 func TestBatchBudget(t *testing.T) {
 	const limit, items = 8000, 200
 	for _, size := range []int{1, 50, 1000, 3000, 7990, 20_000} {
@@ -55,7 +55,7 @@ func TestBatchBudget(t *testing.T) {
 	}
 }
 
-// A failed read takes no room, and lets others have theirs.
+// A failed read consumes none of the budget and does not block later reads.
 func TestBatchBudgetWithFailedReads(t *testing.T) {
 	room := newBatchBudget(100)
 	failure := errors.New("no luck")

@@ -19,7 +19,7 @@ import (
 	"github.com/starling-db/starling/ring"
 )
 
-// newTestEpoch is one in which some nodes own everything.
+// newTestEpoch returns an epoch in which each of the given nodes owns every partition.
 func newTestEpoch(t *testing.T, nodes ...byte) *ring.Epoch {
 	t.Helper()
 	in := ring.PlanInput{Partitions: 16, Replicas: len(nodes), Version: 1}

@@ -10,7 +10,7 @@ import (
 	"github.com/starling-db/starling/storage"
 )
 
-// A client that makes its own page token gets nothing that its query does not ask for.
+// A forged page token cannot extend a read beyond the bounds of its query.
 func TestForgedPageToken(t *testing.T) {
 	from, to := []byte("b"), []byte("d")
 	key := func(token uint64, partition, sort string) []byte {

@@ -47,7 +47,7 @@ func reasonOfReply(r *pb.SessionReply) pb.Reason {
 	return pb.Reason_REASON_INTERNAL
 }
 
-// takeAll takes frames until none is left, and checks their bounds.
+// takeAll dequeues all reply frames and checks their count and size limits.
 func takeAll(t *testing.T, s *session) (replies []*pb.SessionReply, frames int) {
 	t.Helper()
 	for {
@@ -60,7 +60,7 @@ func takeAll(t *testing.T, s *session) (replies []*pb.SessionReply, frames int) 
 		if n == 0 || n > maxSessionCalls || n > 1 && proto.Size(frame) > maxSessionFrameBytes+n*8 {
 			t.Fatalf("a frame of %d replies and %d bytes", n, proto.Size(frame))
 		}
-		s.kv.queuedReplyBytes.Add(-int64(size)) // as when it is sent
+		s.kv.queuedReplyBytes.Add(-int64(size)) // simulate sending the frame
 		replies = append(replies, frame.GetReplies()...)
 	}
 }
@@ -81,7 +81,7 @@ func TestSessionLimitsCallsInFlight(t *testing.T) {
 			t.Errorf("%v", r)
 		}
 	}
-	// A place is free as soon as its reply is on its way.
+	// A call's slot is released as soon as its reply is dequeued for sending.
 	s.enqueueReply(begun[0], &pb.SessionReply{Id: begun[0].GetId()})
 	if len(s.admit(gets(5000, 1))) != 0 {
 		t.Error("a call is begun though its place is taken")
@@ -120,7 +120,8 @@ func TestSessionFrames(t *testing.T) {
 	}
 }
 
-// Replies that nobody reads hold so much and no more, and what may have been done is not said to be undone.
+// The memory held by unread replies is bounded. A write whose reply is dropped may have been
+// applied, so it is reported as OUTCOME_UNKNOWN instead of as rejected.
 func TestSessionRepliesAreBounded(t *testing.T) {
 	s := newTestSession(t)
 	calls := gets(0, maxSessionCalls)
@@ -159,7 +160,8 @@ func TestSessionRepliesAreBounded(t *testing.T) {
 	}
 }
 
-// So do those of many sessions together, however little each holds; a session that ends gives back what it held.
+// Unread replies are also bounded across sessions, even if each session is within its own limit. A
+// session releases its bytes when it ends.
 func TestRepliesOfAllSessionsAreBounded(t *testing.T) {
 	node := &Service{memory: config.MemoryBudget{SessionReplies: maxNodeReplyBytes}}
 	var all []*session
@@ -187,7 +189,7 @@ func TestRepliesOfAllSessionsAreBounded(t *testing.T) {
 	}
 	takeAll(t, all[0])
 	for _, s := range all {
-		s.calls.Add(-30) // as when they are done
+		s.calls.Add(-30) // simulate the calls finishing
 		s.shutdown()
 	}
 	if held := node.queuedReplyBytes.Load(); held != 0 {
@@ -228,7 +230,7 @@ func TestStalledSessionsLeaveCapacityForOthers(t *testing.T) {
 
 const fineReply = pb.Reason_REASON_UNSPECIFIED
 
-// A session ends when all is answered, not before, and begins nothing from then on.
+// A draining session starts no new calls, and ends only after all in-flight calls are answered.
 func TestSessionDrains(t *testing.T) {
 	s := newTestSession(t)
 	begun := s.admit(gets(0, 2))
@@ -256,7 +258,7 @@ func TestSessionDrains(t *testing.T) {
 	}
 }
 
-// Whatever comes is refused or within bounds.
+// Every input is either rejected or decodes to a frame within the limits.
 func FuzzSessionFrame(f *testing.F) {
 	for _, m := range []*pb.SessionRequests{
 		{}, {Requests: gets(1, 3)}, {Requests: []*pb.SessionRequest{{Id: 1, TimeoutUs: 2, Body: &pb.SessionRequest_Put{Put: &pb.PutRequest{Value: []byte("v")}}}}},

@@ -21,7 +21,7 @@ func TestWaitsCountOnlyLaterReads(t *testing.T) {
 		read := func() (pollResult, error) {
 			reads++
 			found := pollResult{current: &pb.Version{Dot: &pb.Dot{Hlc: uint64(now)}}, nextPollDelay: time.Minute}
-			time.Sleep(time.Second) // the answer is on its way
+			time.Sleep(time.Second) // simulate the reply's latency
 			return found, nil
 		}
 		await := func(known causal.HLC) <-chan causal.HLC {
@@ -37,7 +37,7 @@ func TestWaitsCountOnlyLaterReads(t *testing.T) {
 			return told
 		}
 		first := await(1)
-		now = 2 // this read has missed it
+		now = 2 // the in-flight read misses this write
 		second := await(2)
 		if got := <-first; got != 2 {
 			t.Errorf("the first caller is told of %d", got)
