@@ -17,7 +17,8 @@ import (
 	pb "github.com/starling-db/starling/proto/starling/v1"
 )
 
-// The certificate of a node gets the next one at the client port, and nothing else there. Nobody else gets one.
+// On the client port, a node certificate authorizes only its own renewal. No other caller can have
+// a certificate signed.
 func TestSign(t *testing.T) {
 	dir, now := t.TempDir(), time.Now()
 	ca, err := identity.NewAuthority("starling", now)
@@ -41,8 +42,8 @@ func TestSign(t *testing.T) {
 	}
 	for _, c := range []struct {
 		name      string
-		holder    identity.Name // zero: none
-		sign, get string        // parts of errors; empty: it works
+		holder    identity.Name // zero for no certificate
+		sign, get string        // expected error substrings; empty for success
 	}{
 		{"a node", identity.Name{Cluster: "starling", Kind: identity.Node, Name: "n4"}, "", "requires a user certificate"},
 		{"all nodes", identity.Name{Cluster: "starling", Kind: identity.Node, Name: identity.WildcardName},

@@ -26,7 +26,7 @@ func (l fromFar) Accept() (net.Conn, error) {
 
 func (farConn) RemoteAddr() net.Addr { return &net.TCPAddr{IP: net.IPv4(203, 0, 113, 9), Port: 4000} }
 
-// startAlone starts a cluster of one node, whose clients seem to come from far.
+// startAlone starts a single-node cluster whose clients appear to have a public address.
 func startAlone(t *testing.T, change func(*config.Config)) *Node {
 	t.Helper()
 	return startOne(t, Options{Listen: func(network, addr string) (net.Listener, error) {
@@ -57,7 +57,8 @@ func startOne(t testing.TB, o Options, change func(*config.Config)) *Node {
 	return n
 }
 
-// TestPublicAddresses has a new cluster without TLS serve private networks alone, unless it is told otherwise.
+// TestPublicAddresses checks that a new cluster without TLS rejects clients at public addresses
+// unless Insecure is set.
 func TestPublicAddresses(t *testing.T) {
 	for _, insecurely := range []bool{false, true} {
 		n := startAlone(t, func(c *config.Config) { c.Insecure = insecurely })
@@ -83,7 +84,8 @@ func TestPublicAddresses(t *testing.T) {
 	}
 }
 
-// Nodes at public addresses without TLS would reject each other: they found no cluster, and say why.
+// Without TLS, nodes at public addresses would reject each other, so they refuse to bootstrap a
+// cluster and report why.
 func TestNoClusterAtPublicAddresses(t *testing.T) {
 	n := startAlone(t, func(c *config.Config) { c.PeerAdvertise = "203.0.113.5:7401" })
 	for began := time.Now(); !strings.Contains(n.status.NotReadyReason(), "has the public address 203.0.113.5:7401"); time.Sleep(10 * time.Millisecond) {

@@ -115,11 +115,11 @@ func portsAndCertificates(t *testing.T, g *guarded) {
 	for _, c := range []struct {
 		name string
 		tls  *tls.Config
-		open string // the ports that go on
+		open string // the ports that keep the connection open
 	}{
 		{"a user", g.as(user("app"), time.Hour), "client http"},
-		{"a node", g.as(member("n2"), time.Hour), "client peer gossip"}, // to have a certificate signed
-		{"nobody", g.as(identity.Name{}, 0), "client http"},             // who may ask whether the node is well
+		{"a node", g.as(member("n2"), time.Hour), "client peer gossip"}, // the client port is for certificate renewal
+		{"nobody", g.as(identity.Name{}, 0), "client http"},             // for health checks
 		{"a user of another cluster", g.as(elsewhere(user("admin")), time.Hour), ""},
 		{"a node of another cluster", g.as(elsewhere(member("n2")), time.Hour), ""},
 		{"a user of another CA", stranger.as(user("admin"), time.Hour), ""},
@@ -127,7 +127,7 @@ func portsAndCertificates(t *testing.T, g *guarded) {
 	} {
 		for port, addr := range g.ports() {
 			want := strings.Contains(c.open, port)
-			patience := 4 * time.Second // after five all are closed that say nothing
+			patience := 4 * time.Second // silent connections are closed after 5s anyway
 			if want {
 				patience = 200 * time.Millisecond
 			}
@@ -141,7 +141,7 @@ func portsAndCertificates(t *testing.T, g *guarded) {
 			}
 		}
 	}
-	// Callers without the certificate of a user can connect, and no more.
+	// Callers without a user certificate can connect, but their requests are rejected.
 	for _, who := range []identity.Name{{}, member("n1"), member("admin")} {
 		conn := g.conn(g.as(who, time.Hour))
 		if _, err := pb.NewKVClient(conn).Get(t.Context(), &pb.GetRequest{Key: itemKey("a")}); status.Code(err) != codes.Unauthenticated {
@@ -153,7 +153,7 @@ func portsAndCertificates(t *testing.T, g *guarded) {
 	}
 }
 
-// speaking names the protocol of a port.
+// speaking returns a copy of c with the ALPN protocol for the given port.
 func (*guarded) speaking(c *tls.Config, port string) *tls.Config {
 	c = c.Clone()
 	switch port {
@@ -165,7 +165,8 @@ func (*guarded) speaking(c *tls.Config, port string) *tls.Config {
 	return c
 }
 
-// plaintextBesideTLS: ports of nodes close, those of clients answer each call with what is wrong.
+// plaintextBesideTLS checks that the peer and gossip ports close plaintext connections, and that
+// the client and HTTP ports answer every plaintext request with an authentication error.
 func plaintextBesideTLS(t *testing.T, g *guarded) {
 	for _, port := range []string{"peer", "gossip"} {
 		conn, err := net.Dial("tcp", g.ports()[port])
@@ -173,7 +174,7 @@ func plaintextBesideTLS(t *testing.T, g *guarded) {
 			t.Fatal(err)
 		}
 		_, _ = io.WriteString(conn, http2.ClientPreface)
-		if !ends(conn, 4*time.Second) { // before the time of a handshake is over
+		if !ends(conn, 4*time.Second) { // shorter than the handshake timeout
 			t.Errorf("%s port: open to plaintext", port)
 		}
 		_ = conn.Close()
@@ -200,7 +201,7 @@ func plaintextBesideTLS(t *testing.T, g *guarded) {
 	http.DefaultClient.CloseIdleConnections()
 }
 
-// methods are all that the client port serves, by their full names.
+// methods returns the full names of all gRPC methods on the client port.
 func (g *guarded) methods() (all []string) {
 	for service, info := range g.clientSrv.GetServiceInfo() {
 		for _, m := range info.Methods {
@@ -227,7 +228,8 @@ func callEmpty(t *testing.T, conn *grpc.ClientConn, method string) error {
 	return stream.RecvMsg(&emptypb.Empty{})
 }
 
-// oddPaths calls each method by names that look much like its own, as a user who may do everything: none must reach it.
+// oddPaths calls every method through non-canonical variants of its path, as an administrator. No
+// variant may reach the handler.
 func oddPaths(t *testing.T, g *guarded) {
 	by := g.byHand()
 	if code := by.call(pb.Cluster_ListBuckets_FullMethodName); code != codes.OK {
@@ -246,7 +248,7 @@ func oddPaths(t *testing.T, g *guarded) {
 	}
 }
 
-// byHand makes calls over HTTP/2 as no client of gRPC would.
+// byHand is a raw HTTP/2 client for requests that a gRPC client would never send.
 type byHand struct {
 	t       *testing.T
 	framer  *http2.Framer
@@ -274,7 +276,7 @@ func (g *guarded) byHand() *byHand {
 	return h
 }
 
-// call makes a call with an empty request, and returns the code of the answer.
+// call sends an empty request to path and returns the gRPC status code.
 func (h *byHand) call(path string) codes.Code {
 	h.t.Helper()
 	h.headers.Reset()
@@ -310,7 +312,8 @@ func (h *byHand) call(path string) codes.Code {
 	return 0
 }
 
-// garbageFirst sends noise as the first words on each port, bare and in TLS by somebody who is let in.
+// garbageFirst sends random bytes at the start of connections to every port, both in plaintext and
+// over TLS with a valid certificate.
 func garbageFirst(t *testing.T, g *guarded) {
 	noise := rand.NewChaCha8([32]byte{7})
 	for port, addr := range g.ports() {
@@ -320,17 +323,17 @@ func garbageFirst(t *testing.T, g *guarded) {
 		}
 		for round := range 48 {
 			words := make([]byte, 1+round*50)
-			_, _ = noise.Read(words) // it always succeeds
+			_, _ = noise.Read(words) // never fails
 			switch round % 6 {
 			case 1:
 				words = append([]byte(http2.ClientPreface), words...)
 			case 2:
 				words = append([]byte("GET /metrics HTTP/1.1\r\n"), words...)
-			case 3: // a frame of each kind that HTTP/2 has, with the length that it says
+			case 3: // HTTP/2 frames of various types with a correct length field
 				frame := binary.BigEndian.AppendUint32(nil, uint32(len(words))<<8|uint32(round/6))
 				words = append(append(append([]byte(http2.ClientPreface), frame...), byte(round), 0, 0, 0, 1), words...)
 			case 4:
-				words = append([]byte("\xf4\x08starling"), words...) // the label of this cluster's gossip
+				words = append([]byte("\xf4\x08starling"), words...) // this cluster's gossip label
 			case 5:
 				words[0] = tlsconn.HandshakeRecordType
 			}
@@ -338,7 +341,7 @@ func garbageFirst(t *testing.T, g *guarded) {
 			if err != nil {
 				t.Fatal(err)
 			}
-			_, _ = bare.Write(words) // a refusal may come before all is sent
+			_, _ = bare.Write(words) // the server may close the connection mid-write
 			_ = bare.Close()
 			spoken, err := tls.Dial("tcp", addr, g.speaking(who, port))
 			if err != nil {
@@ -361,7 +364,7 @@ func otherSites(t *testing.T, g *guarded) {
 	for _, c := range []struct {
 		name string
 		tls  *tls.Config
-		want int // of /metrics
+		want int // expected status of /metrics
 	}{
 		{"nobody", g.as(identity.Name{}, 0), http.StatusUnauthorized},
 		{"a user without rights", g.as(user("nothing"), time.Hour), http.StatusForbidden},
@@ -405,7 +408,8 @@ func otherSites(t *testing.T, g *guarded) {
 	}
 }
 
-// almostAdmin has users with each right but that of an administrator make the calls that only those may make.
+// almostAdmin checks that admin-only methods reject users who hold any or all of the other
+// permissions.
 func almostAdmin(t *testing.T, g *guarded) {
 	var all []*pb.Grant
 	for right := range pb.Right_name {
@@ -437,6 +441,6 @@ func almostAdmin(t *testing.T, g *guarded) {
 		}
 	}
 	if err := callEmpty(t, users["user-all"], pb.Cluster_Status_FullMethodName); err != nil {
-		t.Errorf("status: %v", err) // it has the rights that it should have
+		t.Errorf("status: %v", err) // confirms that the grants took effect
 	}
 }

@@ -44,7 +44,8 @@ func TestRelayOfferAndTakeInAnyOrder(t *testing.T) {
 	})
 }
 
-// TestRelaysAreBounded: what nobody asks for is forgotten, and what has no room is not kept.
+// TestRelaysAreBounded checks that unrequested writes expire, and that the buffer stays within its
+// byte and entry limits.
 func TestRelaysAreBounded(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r := newRelayBuffer()
@@ -67,7 +68,7 @@ func TestRelaysAreBounded(t *testing.T) {
 		ctx, cancel := context.WithCancel(t.Context())
 		cancel()
 		for i := range 2 * maxBufferedRelays {
-			_, _ = r.take(ctx, causal.Digest{8, byte(i), byte(i >> 8)}) // nobody waits for it any more
+			_, _ = r.take(ctx, causal.Digest{8, byte(i), byte(i >> 8)}) // returns immediately because ctx is canceled
 		}
 		if len(r.entries) != maxBufferedRelays || len(r.evictionQueue) != maxBufferedRelays {
 			t.Errorf("%d places for writes that are to come, want %d", len(r.entries), maxBufferedRelays)

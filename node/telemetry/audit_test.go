@@ -22,11 +22,11 @@ func read(t *testing.T, path string) string {
 	return string(text)
 }
 
-// Files stay within their size, the newest are kept, and no line is in two of them.
+// Rotation keeps each file within the size limit, retains the newest files and duplicates no line.
 func TestRotatedFiles(t *testing.T) {
 	path := filepath.Join(t.TempDir(), "audit")
 	const most, kept, lines = 100, 3, 100
-	for i := range lines { // each after a restart
+	for i := range lines { // reopen for every line to simulate restarts
 		r, err := openRotatingFile(path, most, kept)
 		if err != nil {
 			t.Fatal(err)
@@ -93,7 +93,7 @@ func TestAuditLog(t *testing.T) {
 	}
 }
 
-// A full disk costs lines, which are counted, and nothing else.
+// On a full disk, the audit log drops and counts lines instead of failing.
 func TestAuditLogOnAFullDisk(t *testing.T) {
 	if _, err := os.Stat("/dev/full"); err != nil {
 		t.Skip("this machine has no /dev/full")
@@ -111,7 +111,7 @@ func TestAuditLogOnAFullDisk(t *testing.T) {
 	}
 }
 
-// A path that can't be right is found when the node starts.
+// An invalid path is detected at startup.
 func TestAuditLogInvalidPath(t *testing.T) {
 	for _, path := range []string{t.TempDir(), filepath.Join(t.TempDir(), "none", "audit")} {
 		c := config.Default()

@@ -53,7 +53,8 @@ func TestMetricsAreDocumented(t *testing.T) {
 	}
 }
 
-// TestMetricsThatAreNamed: neither the manual nor a query names a metric that there isn't.
+// TestMetricsThatAreNamed checks that every metric mentioned in the docs, alerts and dashboard
+// exists.
 func TestMetricsThatAreNamed(t *testing.T) {
 	there := string(table(t))
 	var pages []string
@@ -79,7 +80,8 @@ func TestMetricsThatAreNamed(t *testing.T) {
 	}
 }
 
-// table has a row for each Starling metric. External tools parse the rows, so their format is fixed.
+// table returns a Markdown table with a row for each Starling metric. External tools parse the
+// rows, so their format is fixed.
 func table(t *testing.T) []byte {
 	t.Helper()
 	m := NewMetrics("test")
@@ -107,7 +109,7 @@ func table(t *testing.T) []byte {
 	return rows
 }
 
-// fill counts everything once, and samples everything.
+// fill gives every metric a value so that Gather returns it.
 func fill(m *Metrics) {
 	m.RecordRequest("get", "quorum", "ok", time.Millisecond)
 	m.RecordPaxosRound(true)
@@ -125,7 +127,8 @@ func fill(m *Metrics) {
 	m.SetSource(s)
 }
 
-// describedNames are the metrics of ours that the registry knows, whether or not anything was counted.
+// describedNames returns the sorted names of all registered Starling metrics, including those that
+// have no value yet.
 func describedNames(m *Metrics) []string {
 	descriptions := make(chan *prometheus.Desc)
 	go func() {

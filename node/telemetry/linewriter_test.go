@@ -12,7 +12,7 @@ import (
 
 func plain(w io.Writer) *slog.Logger { return slog.New(slog.NewTextHandler(w, nil)) }
 
-// Lines arrive in their order, the last ones too.
+// Lines are written in order, and Close flushes the queue.
 func TestLines(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var out bytes.Buffer
@@ -30,7 +30,8 @@ func TestLines(t *testing.T) {
 	})
 }
 
-// Logging does not block while the reader of the log stands still. Afterwards the log says how many lines are missing.
+// Logging does not block while the log's reader is stalled. Once the reader resumes, the log
+// reports how many lines were dropped.
 func TestLinesDroppedWhenBlocked(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r, w := io.Pipe()
@@ -59,7 +60,7 @@ func TestLinesDroppedWhenBlocked(t *testing.T) {
 	})
 }
 
-// A reader that never comes back doesn't keep the process.
+// A permanently stalled reader does not prevent shutdown.
 func TestCloseWhileBlocked(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r, w := io.Pipe()

@@ -125,7 +125,7 @@ func TestProbes(t *testing.T) {
 	}
 }
 
-// Profiles tell what is in memory: nobody gets them who was not meant to.
+// Profiles expose memory contents, so they are served only if explicitly enabled.
 func TestProfilesOnlyIfAskedFor(t *testing.T) {
 	for want, o := range map[int]ServerOptions{http.StatusNotFound: {}, http.StatusOK: {EnablePprof: true}} {
 		addr := serve(t, o)
@@ -159,7 +159,7 @@ func TestMetricsAreServed(t *testing.T) {
 		Node: Node{Ready: true, Epoch: 7, ClockAhead: 20 * time.Millisecond, RequestsInFlight: 3,
 			RequestBytesInFlight: 4096, ConcurrencyLimit: 48},
 		Peers: []Peers{{"alive", 3}, {"suspect", 1}},
-		// Two nodes of one name must not break the scrape.
+		// Two nodes with the same name must not break the scrape.
 		Hints:         []Hints{{Target: "n2", Items: 5, Bytes: 500, Oldest: 90 * time.Second}, {Target: "n2", Items: 1}},
 		HintedHandoff: HintedHandoff{Delivered: 11},
 		Gossip:        Gossip{ForeignCluster: 4, Stalls: 1},

@@ -19,7 +19,7 @@ func TestTogether(t *testing.T) {
 		{[]time.Duration{joinQuietPeriod, 0}, false},
 		{[]time.Duration{joinQuietPeriod + 3*time.Second, joinQuietPeriod}, true},
 		{[]time.Duration{maxJoinDelay - 1, 0}, false},
-		{[]time.Duration{0, maxJoinDelay}, true}, // who comes and goes holds nobody up for ever
+		{[]time.Duration{0, maxJoinDelay}, true}, // a flapping node cannot delay the batch forever
 	} {
 		var joining []membership.Node
 		for _, d := range c.seenFor {

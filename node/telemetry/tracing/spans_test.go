@@ -38,7 +38,7 @@ func TestParse(t *testing.T) {
 	}
 }
 
-// slowPut is a put that one replica has not answered.
+// slowPut returns the trace of a put with one replica response still pending.
 func slowPut() *pb.SlowRequest {
 	return &pb.SlowRequest{
 		Op: "put", Bucket: "carts", Token: 255, DurationUs: 900, Outcome: "ok", CoordinatedUs: 100,
@@ -106,7 +106,7 @@ func newExporter(t *testing.T, addr string, sample float64) *Exporter {
 	return e
 }
 
-// TestExport sends to a gRPC server with the service of a collector.
+// TestExport exports traces to a test collector over gRPC.
 func TestExport(t *testing.T) {
 	to := collector.Start(t)
 	e := newExporter(t, to.Addr, 0)
@@ -118,7 +118,7 @@ func TestExport(t *testing.T) {
 	}
 	for began := time.Now(); len(to.Messages()) == 0 && time.Since(began) < time.Minute; time.Sleep(time.Millisecond) {
 	}
-	e.Add(slowPut(), "", time.Now()) // what waits is sent when the node stops
+	e.Add(slowPut(), "", time.Now()) // queued traces are flushed on shutdown
 	cancel()
 	<-done
 	of := to.Messages()[0].GetResourceSpans()[0].GetResource().GetAttributes()
@@ -130,9 +130,9 @@ func TestExport(t *testing.T) {
 	}
 }
 
-// TestCollectorUnreachable: nobody who adds a trace waits, and the exporter ends in time.
+// TestCollectorUnreachable checks that an unreachable collector blocks neither Add nor shutdown.
 func TestCollectorUnreachable(t *testing.T) {
-	silent, err := net.Listen("tcp", "127.0.0.1:0") // takes connections, and never answers
+	silent, err := net.Listen("tcp", "127.0.0.1:0") // accepts connections but never responds
 	if err != nil {
 		t.Fatal(err)
 	}

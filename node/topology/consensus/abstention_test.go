@@ -2,7 +2,7 @@ package consensus
 
 import "testing"
 
-// blobs is a store of documents.
+// blobs is an in-memory metadata store.
 type blobs map[string][]byte
 
 func (b blobs) SetMeta(name string, value []byte) error { b[name] = value; return nil }

@@ -16,7 +16,8 @@ import (
 	"github.com/starling-db/starling/ring"
 )
 
-// TestDecides: one after another, by different nodes, one of them no acceptor; all come to know it.
+// TestDecides commits a sequence of epochs from different proposers, one of which is not an
+// acceptor, and checks that the original members learn each epoch.
 func TestDecides(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := newTestCluster(t, 3, 2, nil)
@@ -35,7 +36,7 @@ func TestDecides(t *testing.T) {
 			if again, err := w.propose(step.at, step.e, time.Second); err != nil || !equal(again, step.e) {
 				t.Fatalf("step %d again: %v", i, err)
 			}
-			time.Sleep(5 * time.Second) // who was told, was
+			time.Sleep(5 * time.Second) // let the decision propagate
 			for j := range 4 {
 				if j < 3 && !equal(w.epoch(j), step.e) {
 					t.Fatalf("step %d: node %d is at %d", i, j, w.epoch(j).Number)
@@ -129,7 +130,7 @@ func TestMinority(t *testing.T) {
 		if _, err := w.propose(3, other, time.Minute); err != nil && !errors.Is(err, ErrProposalLost) {
 			t.Errorf("the majority: %v", err)
 		}
-		// What was away learns what was decided when it proposes.
+		// The previously partitioned node learns the chosen epoch when it proposes.
 		w.change(func() { clear(w.cut) })
 		if _, err := w.propose(0, e, time.Minute); !equal(w.epoch(0), w.epoch(3)) || err != nil &&
 			!errors.Is(err, ErrProposalLost) {
@@ -138,8 +139,8 @@ func TestMinority(t *testing.T) {
 	})
 }
 
-// TestMemberDown: a node that missed two epochs is asked to take part in the third, and is brought
-// up to date for that.
+// TestMemberDown checks that a node that missed two epochs is brought up to date when its vote is
+// needed for the third.
 func TestMemberDown(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := newTestCluster(t, 3, 0, nil)
@@ -159,7 +160,7 @@ func TestMemberDown(t *testing.T) {
 		if _, err := w.propose(0, third, time.Minute); err != nil || w.epoch(0).Number != 3 {
 			t.Fatal(err)
 		}
-		// And who proposes for a number that is taken hears of what took it.
+		// A node that proposes for an epoch number that is already decided learns the winner.
 		w.change(func() { clear(w.dead) })
 		if w.epoch(1).Number >= 3 {
 			t.Fatal("node 1 was not away")
@@ -171,8 +172,8 @@ func TestMemberDown(t *testing.T) {
 	})
 }
 
-// TestAbstaining: it answers nobody, and its own wishes go to another; with it alone missing the
-// others decide.
+// TestAbstaining checks that an abstaining node rejects Paxos requests and forwards its own
+// proposals, and that the other nodes reach consensus without it.
 func TestAbstaining(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := newTestCluster(t, 3, 0, nil)
@@ -195,7 +196,7 @@ func TestAbstaining(t *testing.T) {
 	})
 }
 
-// TestClosing: a proposal under way ends with the node, and says that its outcome is unknown.
+// TestClosing checks that Close ends an in-flight proposal with ErrOutcomeUnknown.
 func TestClosing(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := newTestCluster(t, 3, 0, nil)
@@ -224,7 +225,7 @@ func TestClosing(t *testing.T) {
 func TestRecordForLaterInstance(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := newTestCluster(t, 3, 0, nil)
-		w.change(func() { w.dead[nodeID(2)] = true }) // so that node 1 counts
+		w.change(func() { w.dead[nodeID(2)] = true }) // forces node 1 into the quorum
 		old := w.nodes[1].m.EncodedDocument()
 		begun := w.begin(w.epoch(0), 0, 1)
 		for _, e := range []*ring.Epoch{begun, must(begun.Abort())} {

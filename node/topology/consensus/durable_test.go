@@ -56,7 +56,7 @@ func TestCrashes(t *testing.T) {
 				p.name, p.left, p.after = c.document, c.left, c.after
 				p.mu.Unlock()
 				mine, theirs := w.begin(first, 0, 1), w.begin(first, 1, 2)
-				w.change(func() { w.dead[nodeID(1)] = true }) // so that both of the others count
+				w.change(func() { w.dead[nodeID(1)] = true }) // forces nodes 0 and 2 into the quorum
 				got, err := w.propose(0, mine, 20*time.Second)
 				w.change(func() { clear(w.dead) })
 				if err == nil && !equal(got, mine) || err != nil && !errors.Is(err, ErrOutcomeUnknown) &&
@@ -107,8 +107,8 @@ type crashPoint struct {
 	after    bool
 }
 
-// crashPoints are the promise, the acceptance and the installation, at the proposer and at another
-// acceptor.
+// crashPoints returns the points before and after persisting the promise, the accepted value and
+// the new epoch, on both the proposer and another acceptor.
 func crashPoints() []crashPoint {
 	var out []crashPoint
 	for _, node := range []int{0, 2} {

@@ -38,7 +38,7 @@ func largestEpoch(t *testing.T, number uint64) []byte {
 	for _, l := range []*ring.Layout{base, next} {
 		whole := ring.AppendEpoch(nil, ring.Genesis(l))
 		cells := binary.AppendUvarint(nil, uint64(l.Partitions()*ring.MaxReplicas))
-		b = append(b, whole[3:len(whole)-2*(len(cells)+1)]...) // without format, kind and number, nor its two tables
+		b = append(b, whole[3:len(whole)-2*(len(cells)+1)]...) // strip the format, kind, number and two tables
 	}
 	tables := func(cells int) {
 		for range 3 {
@@ -49,13 +49,14 @@ func largestEpoch(t *testing.T, number uint64) []byte {
 		}
 	}
 	tables(ring.MaxPartitions * ring.MaxReplicas)
-	b = append(b, 1, 0, 0, 0, 0, 0, 0, 0, 1, 3) // one bucket that was made with three replicas: with so many partitions there can't be more
+	b = append(b, 1, 0, 0, 0, 0, 0, 0, 0, 1, 3) // one bucket created with N=3; this partition count allows no more
 	b = append(binary.AppendUvarint(b, number), 3, 5)
 	tables(ring.MaxPartitions)
 	return b
 }
 
-// TestLargestEpoch: it fits into a value, and what carries values fits around it.
+// TestLargestEpoch checks that the largest epoch fits in a Paxos value, that the value fits in the
+// cluster metadata, and that the metadata fits on disk and in a message.
 func TestLargestEpoch(t *testing.T) {
 	b := largestEpoch(t, 1<<34)
 	if e, err := ring.DecodeEpoch(b); err != nil || e.Number != 1<<34 {
@@ -65,7 +66,7 @@ func TestLargestEpoch(t *testing.T) {
 	if len(b) > paxos.MaxValueBytes {
 		t.Errorf("%d bytes, but values have at most %d", len(b), paxos.MaxValueBytes)
 	}
-	const rest = 4 << 20 // of a document: 4,096 nodes and as many buckets
+	const rest = 4 << 20 // the remaining cluster metadata: 4,096 nodes and 4,096 buckets
 	if paxos.MaxValueBytes+rest > metadata.MaxDocumentBytes {
 		t.Error("no room for it in a document")
 	}

@@ -29,7 +29,7 @@ var (
 
 func nodeID(i int) ring.NodeID { return ring.NodeID{0: 0x60, 15: byte(i + 1)} }
 
-// memory is a store whose writes are durable at once.
+// memory is an in-memory metadata.Store whose writes survive simulated restarts.
 type memory struct {
 	mu   sync.Mutex
 	meta map[string][]byte
@@ -50,13 +50,13 @@ func (s *memory) Meta(name string) ([]byte, error) {
 
 func (*memory) BindToCluster([16]byte, string) error { return nil }
 
-// crashingStore wraps a store and simulates a process crash at the write selected by left, either
-// before or after that write takes effect.
+// crashingStore wraps a store and simulates a process crash at a chosen write, either before or
+// after that write takes effect.
 type crashingStore struct {
 	metadata.Store
 	mu    sync.Mutex
-	name  string // of the document whose writes count
-	left  int    // negative: it never ends
+	name  string // only writes to this metadata key are counted
+	left  int    // writes left before the crash; negative for no crash
 	after bool
 	ended bool
 }
@@ -94,7 +94,7 @@ type testNode struct {
 	abstains bool
 }
 
-// testCluster is a set of nodes that talk through a network that loses, delays and doubles messages.
+// testCluster is a set of nodes on a simulated network that drops, delays and duplicates messages.
 type testCluster struct {
 	t     *testing.T
 	hlc   causal.HLC
@@ -105,11 +105,12 @@ type testCluster struct {
 	loss  float64
 	again float64
 	slow  time.Duration
-	dead  map[ring.NodeID]bool // known to be
-	cut   map[ring.NodeID]bool // not known to be
+	dead  map[ring.NodeID]bool // unreachable and reported as dead
+	cut   map[ring.NodeID]bool // unreachable but still reported as alive
 }
 
-// newTestCluster is a cluster of so many members and some nodes beside them, which know its document.
+// newTestCluster starts the given numbers of members and non-members. All of them have the cluster
+// metadata.
 func newTestCluster(t *testing.T, members, others int, stores func(i int) metadata.Store) *testCluster {
 	t.Helper()
 	w := &testCluster{t: t, rng: rand.New(rand.NewPCG(5, uint64(members))), dead: map[ring.NodeID]bool{}, cut: map[ring.NodeID]bool{}}
@@ -138,7 +139,7 @@ func newTestCluster(t *testing.T, members, others int, stores func(i int) metada
 	return w
 }
 
-// start starts a node's process, after the end of one before it.
+// start starts node i, stopping its previous instance if there is one.
 func (w *testCluster) start(i int) {
 	w.t.Helper()
 	n := w.nodes[i]
@@ -180,7 +181,8 @@ func (w *testCluster) live(id ring.NodeID) bool {
 	return !w.dead[id]
 }
 
-// deliver brings a request to a node and its answer back, if the network is so kind.
+// deliver simulates an RPC. The request and the reply may be delayed or dropped, and the request
+// may be duplicated.
 func deliver[Reply proto.Message](
 	ctx context.Context, w *testCluster, from, to ring.NodeID, handle func(context.Context, *testNode) (Reply, error),
 ) (none Reply, err error) {
@@ -240,7 +242,7 @@ func numbers(n int) []int {
 	return out
 }
 
-// layout is one of these nodes; those from 100 on have twice the weight.
+// layout plans a layout for the given nodes. Adding 100 to a node's index doubles its weight.
 func layout(t *testing.T, previous *ring.Layout, version uint64, nodes ...int) *ring.Layout {
 	t.Helper()
 	in := ring.PlanInput{Partitions: 8, Replicas: min(3, len(nodes)), Version: version, Previous: previous}
@@ -254,7 +256,7 @@ func layout(t *testing.T, previous *ring.Layout, version uint64, nodes ...int) *
 	return l
 }
 
-// begin is a move of the present layout to these nodes.
+// begin returns the joint epoch that starts a rebalance from e to the given nodes.
 func (w *testCluster) begin(e *ring.Epoch, nodes ...int) *ring.Epoch {
 	w.t.Helper()
 	return must(e.Begin(layout(w.t, e.Base, e.Base.Version()+1, nodes...)))
@@ -269,7 +271,7 @@ func must(e *ring.Epoch, err error) *ring.Epoch {
 
 func (w *testCluster) epoch(i int) *ring.Epoch { return w.nodes[i].m.Snapshot().Epoch }
 
-// propose proposes at a node within a time.
+// propose proposes e on node i with a timeout.
 func (w *testCluster) propose(i int, e *ring.Epoch, within time.Duration) (*ring.Epoch, error) {
 	ctx, cancel := context.WithTimeout(context.Background(), within)
 	defer cancel()
@@ -280,7 +282,7 @@ func equal(a, b *ring.Epoch) bool {
 	return bytes.Equal(ring.AppendEpoch(nil, a), ring.AppendEpoch(nil, b))
 }
 
-// change changes what the network does.
+// change calls f with the cluster's mutex held, so that f can change the injected faults.
 func (w *testCluster) change(f func()) {
 	w.mu.Lock()
 	defer w.mu.Unlock()

@@ -12,7 +12,7 @@ import (
 	"github.com/starling-db/starling/ring"
 )
 
-// TestHandle: what no proposer sends is refused, and changes nothing.
+// TestHandle checks that invalid requests are rejected and leave the acceptor's state unchanged.
 func TestHandle(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := newTestCluster(t, 3, 1, nil)

@@ -12,8 +12,9 @@ import (
 	"github.com/starling-db/starling/ring"
 )
 
-// TestChangeOfMembers: creations of buckets that are open are settled first; one that none can settle does not keep the
-// members from changing; who installs the epoch knows the buckets of those that accepted it.
+// TestChangeOfMembers checks that pending bucket creations are resolved before a membership change,
+// and that one that cannot be resolved does not block it. A node that installs the epoch must know
+// the buckets known to its acceptors.
 func TestChangeOfMembers(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := newTestCluster(t, 3, 2, nil)
@@ -22,7 +23,7 @@ func TestChangeOfMembers(t *testing.T) {
 			t.Fatal(err)
 		}
 		time.Sleep(5 * time.Second)
-		// Two creations leave claims behind: their answers are lost.
+		// Create two buckets. The first attempt gets no replies and leaves a reservation behind.
 		w.change(func() { w.cut[nodeID(1)] = true })
 		ctx, cancel := context.WithTimeout(t.Context(), 5*time.Second)
 		defer cancel()
@@ -78,7 +79,8 @@ func TestBucketsBeforeRebalance(t *testing.T) {
 	})
 }
 
-// TestResolveReservations: an acceptor with an open claim has it settled before it accepts other members.
+// TestResolveReservations checks that an acceptor's pending bucket reservation is resolved before
+// it accepts a membership change.
 func TestResolveReservations(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := newTestCluster(t, 3, 0, nil)

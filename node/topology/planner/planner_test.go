@@ -53,13 +53,13 @@ func TestStage(t *testing.T) {
 	for i, test := range []struct {
 		asked *pb.RingChange
 		force bool
-		want  string // what it comes to, or the error
+		want  string // the resulting change, or an error substring
 		err   error
 	}{
 		{change(add, "n5"), false, `KIND_ADD n5 zone "z5" weight 1`, nil},
 		{&pb.RingChange{Kind: add, Node: "n5", Zone: "b", Weight: 3}, false, `KIND_ADD n5 zone "b" weight 3`, nil},
 		{change(add, id(5).String()), false, `KIND_ADD n5 zone "z5" weight 1`, nil},
-		{change(add, "n4"), false, `KIND_ADD n4 zone "z8" weight 1`, nil}, // gossip lets it in only where it may come
+		{change(add, "n4"), false, `KIND_ADD n4 zone "z8" weight 1`, nil}, // gossip admits a duplicate name only if the node may join
 		{change(add, "n1"), false, "already a member", ErrRefused},
 		{change(add, "n6"), false, "is unreachable", ErrRefused},
 		{change(add, "n7"), false, "cannot rejoin", ErrRefused},
@@ -124,7 +124,8 @@ func describe(c *pb.RingChange) string {
 	return strings.Join(out, " ")
 }
 
-// TestBegin: what is staged becomes a move, as long as the nodes that it needs are there.
+// TestBegin checks that staged changes produce a rebalance only if the required nodes are
+// available.
 func TestBegin(t *testing.T) {
 	v := newTestView(t)
 	if _, err := v.PlanRebalance(); !errors.Is(err, ErrRefused) {

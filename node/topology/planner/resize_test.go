@@ -13,7 +13,8 @@ func replicas(bucket string, n uint32) *pb.RingChange {
 	return &pb.RingChange{Kind: pb.RingChange_KIND_REPLICAS, Bucket: bucket, N: n}
 }
 
-// withBuckets is world with buckets that go by levels, by numbers that meet, and by numbers that don't.
+// withBuckets returns newTestView with buckets that use named consistency levels, overlapping
+// numeric quorums and non-overlapping numeric quorums.
 func withBuckets(t *testing.T) *View {
 	t.Helper()
 	v := newTestView(t)
@@ -30,7 +31,7 @@ func withBuckets(t *testing.T) *View {
 func TestStageReplicas(t *testing.T) {
 	for i, test := range []struct {
 		asked *pb.RingChange
-		want  string // of the error
+		want  string // expected error substring
 		err   error
 	}{
 		{replicas("levels", 4), "", nil},
@@ -40,7 +41,7 @@ func TestStageReplicas(t *testing.T) {
 		{replicas("numbers", 2), "", nil},
 		{replicas("numbers", 4), "quorum", ErrRefused},
 		{replicas("numbers", 1), "lower R or W first", ErrRefused},
-		{replicas("everywhere", 4), "quorum", ErrRefused}, // a write would be missing on one, and that is one to read from
+		{replicas("everywhere", 4), "quorum", ErrRefused}, // a read could hit the replica that a write missed
 		{replicas("everywhere", 2), "lower R or W first", ErrRefused},
 		{replicas("levels", 3), "already", ErrRefused},
 		{replicas("levels", 0), "1 to 7", ErrRefused},
@@ -58,7 +59,8 @@ func TestStageReplicas(t *testing.T) {
 	}
 }
 
-// TestBeginReplicas: by itself a bucket's N changes on the layout that there is, and beside other changes on theirs.
+// TestBeginReplicas checks that a change of a bucket's N uses the current layout when staged alone,
+// and the new layout when staged with topology changes.
 func TestBeginReplicas(t *testing.T) {
 	v := withBuckets(t)
 	stage := func(asked *pb.RingChange) {
@@ -98,7 +100,7 @@ func TestBeginReplicas(t *testing.T) {
 		t.Errorf("a bucket that was dropped and made anew: %v", err)
 	}
 
-	// Once it was changed, the next change starts from what it has by then.
+	// A second resize starts from the bucket's current N.
 	committed, err := alone.Commit()
 	if err != nil {
 		t.Fatal(err)
