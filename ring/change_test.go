@@ -8,7 +8,7 @@ import (
 	"testing"
 )
 
-// changeRing is a ring of nodes 1 to n in zones a, b and c, of equal weights.
+// changeRing returns a layout of equally weighted nodes 1 to n in zones a, b and c.
 func changeRing(t *testing.T, n, partitions int) *Layout {
 	t.Helper()
 	in := PlanInput{Partitions: partitions, Replicas: min(MaxReplicas, n), Version: 1}
@@ -51,7 +51,7 @@ func TestPlanChangesMembers(t *testing.T) {
 	}
 }
 
-// The order of changes means nothing.
+// The layout does not depend on the order of the changes.
 func TestPlanChangesInAnyOrder(t *testing.T) {
 	l := changeRing(t, 6, 64)
 	changes := []Change{
@@ -71,14 +71,14 @@ func TestPlanChangesInAnyOrder(t *testing.T) {
 	}
 }
 
-// A node that replaces another in its zone gets its places, and nothing else moves.
+// A replacement node in the same zone takes over the old node's replicas, and nothing else moves.
 func TestReplaceMovesNothingElse(t *testing.T) {
 	for _, size := range []int{1, 3, 4, 5, 8, 13, 30} {
 		l := changeRing(t, size, 256)
 		for old := range size {
 			gone, _ := l.Member(NodeID{byte(old + 1)})
 			by := NodeID{200}
-			if old%2 == 0 { // it may sort before all, too
+			if old%2 == 0 { // also cover an ID that sorts first
 				by = NodeID{0, 1}
 			}
 			next, err := PlanChanges(l, []Change{{Kind: ReplaceNode, Node: gone.ID, With: by, Zone: gone.Zone}}, 2)

@@ -7,7 +7,8 @@ import (
 	"testing"
 )
 
-// joint53 moves partition 1 of two from nodes 1, 2, 3 to 3, 4, 5. Partition 0 stays.
+// joint53 returns a joint epoch that moves partition 1 from nodes 1, 2, 3 to nodes 3, 4, 5.
+// Partition 0 keeps its owners.
 func joint53(t *testing.T) *Epoch {
 	var members []Member
 	for i := range 5 {
@@ -20,7 +21,8 @@ func joint53(t *testing.T) *Epoch {
 	return e
 }
 
-// knownAs makes facts: who is at epoch 1, and who is complete for it.
+// knownAs returns Facts in which the nodes in at have reached epoch 1, and the nodes in complete
+// have finished streaming partition 1 for that epoch.
 func knownAs(at, complete []int) Facts {
 	return Facts{
 		Epoch: func(id NodeID) uint64 {
@@ -81,7 +83,8 @@ func TestMayCommit(t *testing.T) {
 	}
 }
 
-// TestMayCommitIgnoresUnmovedPartitions: a move of nothing, a split for one, has nothing to wait for.
+// TestMayCommitIgnoresUnmovedPartitions checks that a rebalance that moves no data, such as a
+// split, can commit immediately.
 func TestMayCommitIgnoresUnmovedPartitions(t *testing.T) {
 	l := mustPlan(t, PlanInput{Members: testMembers(rand.New(rand.NewPCG(95, 1)), 5, 1), Partitions: 8, Replicas: 5})
 	s, err := Split(l, 16, 1)
@@ -97,7 +100,8 @@ func TestMayCommitIgnoresUnmovedPartitions(t *testing.T) {
 	}
 }
 
-// TestMayCommitIsMonotonic: to know more never takes back a commit or a drop.
+// TestMayCommitIsMonotonic checks that additional facts never revoke permission to commit or to
+// drop a replica.
 func TestMayCommitIsMonotonic(t *testing.T) {
 	r := rand.New(rand.NewPCG(96, 1))
 	joint := joint53(t)
@@ -152,7 +156,8 @@ func TestMayDrop(t *testing.T) {
 			t.Errorf("epoch %d, partition %d, complete %v: %v may drop, want %v", c.e.Number, c.p, c.complete, got, c.want)
 		}
 	}
-	// A copy that only a larger N asks for is dropped with that N.
+	// Ownership depends on N: a node that is an owner only at a larger N may drop the data of a
+	// smaller N.
 	if joint.MayDrop(worldID(2), 1, 3, knownAs(nil, nil)) || !joint.MayDrop(worldID(4), 1, 2, knownAs(nil, nil)) {
 		t.Error("N does not tell owners apart")
 	}

@@ -20,7 +20,8 @@ func TestDatacenter(t *testing.T) {
 	}
 }
 
-// spreadMembers are members in datacenters "d0", "d1", ..., each with as many nodes in each of its zones as given.
+// spreadMembers returns members in datacenters "d0", "d1", and so on. centers[d][z] is the number
+// of nodes in zone z of datacenter d.
 func spreadMembers(r *rand.Rand, centers ...[]int) []Member {
 	var zones []string
 	for d, sizes := range centers {
@@ -35,7 +36,8 @@ func spreadMembers(r *rand.Rand, centers ...[]int) []Member {
 	return members
 }
 
-// randomCenters draws up to four datacenters of up to four zones, even or not, and their weights.
+// randomCenters generates members in up to four datacenters of up to four zones each. Sizes and
+// weights may be uniform or random.
 func randomCenters(r *rand.Rand) []Member {
 	centers := make([][]int, 1+r.IntN(4))
 	even := r.IntN(2) == 0
@@ -65,7 +67,7 @@ func randomCenters(r *rand.Rand) []Member {
 func checkEven(t *testing.T, l *Layout, list []NodeID) {
 	t.Helper()
 	zones := zonesOf(l)
-	size, held := make(map[string]int), make(map[string]int) // by zone, and by datacenter with a mark behind it
+	size, held := make(map[string]int), make(map[string]int) // keyed by zone or by datacenter + "!"
 	names := func(id NodeID) [2]string { return [2]string{zones[id], Datacenter(zones[id]) + "!"} }
 	for _, m := range l.Members() {
 		for _, name := range names(m.ID) {
@@ -95,7 +97,7 @@ func TestPlanSpreadsOverDatacenters(t *testing.T) {
 	r := rand.New(rand.NewPCG(31, 1))
 	for range long.Rounds(100) {
 		in := PlanInput{Members: randomCenters(r), Partitions: 1 << r.IntN(8)}
-		for range 3 { // the ring changes as it likes
+		for range 3 { // apply arbitrary membership changes
 			in.Replicas = min(MaxReplicas, len(in.Members))
 			l := mustPlan(t, in)
 			for p := range l.Partitions() {
@@ -133,7 +135,8 @@ func TestPlanBalancesDatacenters(t *testing.T) {
 	}
 }
 
-// TestPlanManyNodesInDatacenters: uneven zones once made it take so long that nobody would wait for it.
+// TestPlanManyNodesInDatacenters is a regression test for extremely slow planning with uneven
+// zones.
 func TestPlanManyNodesInDatacenters(t *testing.T) {
 	long.Test(t)
 	r := rand.New(rand.NewPCG(33, 1))
@@ -151,7 +154,7 @@ func TestPreviewOfDatacenters(t *testing.T) {
 	for _, c := range []struct {
 		centers [][]int
 		n       int
-		want    string // of the only warning about zones
+		want    string // substring of the only zone warning; empty for none
 	}{
 		{[][]int{{1, 1, 1}, {1, 1, 1}}, 6, ""},
 		{[][]int{{2}, {1, 1, 1}}, 2, ""},
@@ -176,7 +179,8 @@ func TestPreviewOfDatacenters(t *testing.T) {
 	}
 }
 
-// TestGroups: the owners of each datacenter, in their order, and no datacenter without any.
+// TestGroups checks that ownersByDC preserves the order of owners and omits datacenters that have
+// none.
 func TestGroups(t *testing.T) {
 	r := rand.New(rand.NewPCG(35, 1))
 	for range 100 {
@@ -212,7 +216,8 @@ func TestGroups(t *testing.T) {
 	}
 }
 
-// TestSourcesNeeded: so many that no quorum of any datacenter is left out.
+// TestSourcesNeeded checks that the number of streaming sources is large enough to intersect every
+// quorum of every datacenter.
 func TestSourcesNeeded(t *testing.T) {
 	for _, c := range []struct {
 		centers    [][]int

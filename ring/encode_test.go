@@ -12,7 +12,7 @@ import (
 	"github.com/starling-db/starling/internal/strict"
 )
 
-// testEpochs are encodings of genesis and of moves, small and large.
+// testEpochs returns encoded genesis and rebalance epochs of various sizes.
 func testEpochs(t testing.TB) [][]byte {
 	r := rand.New(rand.NewPCG(51, 1))
 	var all [][]byte
@@ -44,8 +44,8 @@ func testEpochs(t testing.TB) [][]byte {
 	return all
 }
 
-// TestEncodingIsFixed: nodes persist and compare these bytes. A change here needs a new format
-// number.
+// TestEncodingIsFixed pins the epoch encoding, which nodes persist and compare. Changing it
+// requires a new format number.
 func TestEncodingIsFixed(t *testing.T) {
 	members := []Member{{ID: NodeID{2}, Zone: "b", Weight: 300}, {ID: NodeID{1}, Zone: "a", Weight: 1}, {ID: NodeID{3}, Zone: "b", Weight: 1}}
 	l := newLayout(7, []Member{members[1], members[0], members[2]}, 2, 2, []uint16{1, 0, 0, 2})
@@ -62,7 +62,7 @@ func TestEncodingIsFixed(t *testing.T) {
 	}
 }
 
-// TestEncodingOfCentersIsFixed, too.
+// TestEncodingOfCentersIsFixed pins the encoding of per-datacenter replica counts.
 func TestEncodingOfCentersIsFixed(t *testing.T) {
 	l := newLayout(7, []Member{{ID: NodeID{1}, Zone: "a/", Weight: 1}}, 1, 1, []uint16{0})
 	j, err := Genesis(l).Begin(l.Renumber(8), Resize{Bucket: 9, Made: 3, To: 3, Centers: Centers{"b": 1, "a": 2}})
@@ -110,8 +110,8 @@ func TestEpochRoundTrip(t *testing.T) {
 	}
 }
 
-// TestDecodeEpochRejectsCorruption: cut short, longer, or with one byte changed, bytes are refused or
-// are another epoch's only encoding.
+// TestDecodeEpochRejectsCorruption checks that truncated or extended input is rejected. Input with
+// a modified byte must be rejected or be the canonical encoding of another epoch.
 func TestDecodeEpochRejectsCorruption(t *testing.T) {
 	for _, b := range testEpochs(t)[:12] {
 		for i := range b {
@@ -204,7 +204,7 @@ func FuzzDecodeEpoch(f *testing.F) {
 		if again := AppendEpoch(nil, e); !bytes.Equal(again, b) {
 			t.Fatalf("%x became %x", b, again)
 		}
-		// Whatever was decoded can be used.
+		// Any epoch that decodes must be safe to use.
 		last := e.Base.Partitions() - 1
 		if got := e.Base.Preference(last); len(got) != len(e.Base.Members()) {
 			t.Fatalf("%d of %d members on a preference list", len(got), len(e.Base.Members()))
@@ -214,7 +214,7 @@ func FuzzDecodeEpoch(f *testing.F) {
 		e.Owners(e.Partitions()-1, e.Columns())
 		e.FenceRange(0, 0, math.MaxUint64, 1)
 		if e.Partitions() > 1<<10 {
-			return // the rest would take long, and says the same of few
+			return // the remaining checks are slow, and smaller rings cover them
 		}
 		for _, end := range []func() (*Epoch, error){e.Commit, e.Abort} {
 			next, err := end()

@@ -6,19 +6,19 @@ import (
 	"testing"
 )
 
-// history is a sequence of epochs from the first on.
+// history is a sequence of consecutive epochs starting at genesis.
 type history []*Epoch
 
 func (h history) last() *Epoch { return h[len(h)-1] }
 
-// end commits or aborts the move under way.
+// end commits or aborts the current rebalance.
 func (h *history) end(commit bool) {
 	e, err := h.last().Abort()
 	if commit {
 		e, err = h.last().Commit()
 	}
 	if err != nil {
-		panic(err) // the history is ours
+		panic(err) // the test builds only valid histories
 	}
 	*h = append(*h, e)
 }
@@ -26,13 +26,13 @@ func (h *history) end(commit bool) {
 func (h *history) begin(next *Layout, resizes ...Resize) {
 	e, err := h.last().Begin(next, resizes...)
 	if err != nil {
-		panic(err) // the layout is ours
+		panic(err) // the test builds only valid layouts
 	}
 	*h = append(*h, e)
 }
 
-// randomHistory makes epochs of moves among layouts of one set of nodes, begun, committed and
-// aborted at random.
+// randomHistory generates a history of rebalances over a fixed pool of nodes. Each rebalance is
+// randomly committed or aborted.
 func randomHistory(r *rand.Rand, epochs int) history {
 	members := testMembers(r, 7, 2)
 	version := uint64(0)
@@ -40,7 +40,7 @@ func randomHistory(r *rand.Rand, epochs int) history {
 		version++
 		l, err := Plan(PlanInput{Members: members[:2+r.IntN(6)], Partitions: 4, Replicas: 1 + r.IntN(2), Version: version})
 		if err != nil {
-			panic(err) // the input is ours
+			panic(err) // the test generates only valid input
 		}
 		if r.IntN(2) == 0 {
 			return l
@@ -48,7 +48,7 @@ func randomHistory(r *rand.Rand, epochs int) history {
 		owners := slices.Clone(l.owners)
 		for range 2 {
 			p := r.IntN(4)
-			slices.Reverse(owners[p*l.replicas : (p+1)*l.replicas]) // the same set at the list's full length
+			slices.Reverse(owners[p*l.replicas : (p+1)*l.replicas]) // changes the prefixes but not the full set
 		}
 		return newLayout(version, l.members, 4, l.replicas, owners)
 	}
@@ -63,8 +63,7 @@ func randomHistory(r *rand.Rand, epochs int) history {
 	return h
 }
 
-// active returns what requests at an epoch deal with: the owner sets of both layouts at a token, in
-// a form to compare.
+// active returns a token's owner sets in the base and next layouts of e, in comparable form.
 func active(e *Epoch, at Token, n int) [2]string {
 	form := func(l *Layout) string {
 		owners := slices.Clone(l.Owners(l.PartitionOf(at), n))
@@ -82,7 +81,7 @@ func active(e *Epoch, at Token, n int) [2]string {
 	return sets
 }
 
-// TestFenceAgainstOracle compares verdicts with a replica that remembers every epoch's owner sets.
+// TestFenceAgainstOracle compares Fence with an oracle that keeps the owner sets of every epoch.
 func TestFenceAgainstOracle(t *testing.T) {
 	r := rand.New(rand.NewPCG(41, 1))
 	for range 40 {
@@ -110,7 +109,8 @@ func TestFenceAgainstOracle(t *testing.T) {
 	}
 }
 
-// TestOriginsNameOwnerSets: one origin is one owner set, and one that came back has another origin.
+// TestOriginsNameOwnerSets checks that an origin identifies exactly one owner set, and that an
+// epoch's two origins are equal only if its owner sets are.
 func TestOriginsNameOwnerSets(t *testing.T) {
 	r := rand.New(rand.NewPCG(42, 1))
 	for range 40 {
@@ -147,7 +147,7 @@ func TestGenesis(t *testing.T) {
 		}
 		want := Serve
 		if n > e.Columns() {
-			want = Stale // whoever asks knows a column that this epoch does not have
+			want = Stale // the request names a replication group that this epoch lacks
 		}
 		if got := e.Fence(0, 7, n); got != want {
 			t.Errorf("N=%d: %v, want %v", n, got, want)

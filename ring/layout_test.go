@@ -6,13 +6,13 @@ import (
 	"testing"
 )
 
-// randomLayout draws owners with no regard for balance or zones.
+// randomLayout returns a layout with random owners, ignoring balance and zones.
 func randomLayout(r *rand.Rand, nodes, partitions int) *Layout {
 	members := testMembers(r, nodes, 1+r.IntN(4))
 	replicas := 1 + r.IntN(min(MaxReplicas, nodes))
 	l, err := Plan(PlanInput{Members: members, Partitions: partitions, Replicas: replicas, Version: r.Uint64()})
 	if err != nil {
-		panic(err) // the input is ours
+		panic(err) // the test generates only valid input
 	}
 	var owners []uint16
 	for range partitions {

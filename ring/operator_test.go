@@ -7,16 +7,16 @@ import (
 	"slices"
 )
 
-// operator changes a ring as operators do: one thing at a time, now and then giving up and trying
-// the same again.
+// operator generates realistic topology changes, one at a time. It sometimes aborts a rebalance and
+// then retries it.
 type operator struct {
 	r       *rand.Rand
 	members []Member
 	version uint64
-	again   *Layout // what was given up last
+	again   *Layout // target of the last rebalance, if it was aborted
 	spare   []Member
-	buckets []Resize // whose N changes, with the N that they were made with
-	far     bool     // nodes are in datacenters, and buckets name some
+	buckets []Resize // buckets to resize, with their original N
+	far     bool     // use datacenters and per-datacenter replica counts
 }
 
 func newOperator(r *rand.Rand) *operator {
@@ -25,8 +25,8 @@ func newOperator(r *rand.Rand) *operator {
 	return &operator{r: r, members: slices.Clone(all[:n]), spare: all[n:]}
 }
 
-// next makes a layout to move to: with nodes added, removed, replaced, of other weights or zones,
-// with longer or shorter lists, in more parts, or the one that was given up.
+// next returns a random target layout. It adds, removes or replaces a node, changes a weight, a
+// zone or the length of the owner lists, splits partitions, or retries the last aborted layout.
 func (o *operator) next(e *Epoch) *Layout {
 	prev := e.Base
 	o.version++
@@ -49,31 +49,31 @@ func (o *operator) next(e *Epoch) *Layout {
 		if o.far {
 			members[i].Zone = fmt.Sprintf("d%d/", o.r.IntN(4))
 			if from := Datacenter(prev.Members()[i].Zone); prev.NodesIn(from) == 1 && prev.NodesIn(Datacenter(members[i].Zone)) == 0 {
-				members[i].Zone = prev.Members()[i].Zone // a new name is no other datacenter, and the oracles don't know that
+				members[i].Zone = prev.Members()[i].Zone // the oracles would mistake a datacenter rename for a move
 			}
 		}
 	case kind == 5 && prev.Partitions() < 16:
 		l, err := Split(prev, prev.Partitions()<<(1+o.r.IntN(2)), o.version)
 		if err != nil {
-			panic(err) // the input is ours
+			panic(err) // the test generates only valid input
 		}
 		return l
 	}
 	l, err := Plan(PlanInput{Members: members, Partitions: prev.Partitions(), Replicas: 1 + o.r.IntN(min(MaxReplicas, len(members))),
 		Previous: prev, Version: o.version})
 	if err != nil {
-		panic(err) // the input is ours
+		panic(err) // the test generates only valid input
 	}
-	if o.r.IntN(4) == 0 && l.Partitions() < 16 { // cut and moved at once: not by the planner, but nothing forbids it
+	if o.r.IntN(4) == 0 && l.Partitions() < 16 { // split and move at once: valid, though the planner never does it
 		l, err = Split(l, 2*l.Partitions(), o.version)
 		if err != nil {
-			panic(err) // the input is ours
+			panic(err) // the test generates only valid input
 		}
 	}
 	return l
 }
 
-// resizes gives some buckets another N.
+// resizes returns replication changes for a random subset of the buckets.
 func (o *operator) resizes(e *Epoch) (out []Resize) {
 	for _, b := range o.buckets {
 		if b.To = 1 + o.r.IntN(MaxReplicas); o.far && o.r.IntN(3) > 0 {
@@ -97,7 +97,7 @@ func (o *operator) take() Member {
 func (o *operator) run(epochs int) history {
 	first, err := Plan(PlanInput{Members: o.members, Partitions: 1 << o.r.IntN(3), Replicas: 1 + o.r.IntN(len(o.members))})
 	if err != nil {
-		panic(err) // the input is ours
+		panic(err) // the test generates only valid input
 	}
 	h := history{Genesis(first)}
 	for len(h) < epochs {
@@ -115,12 +115,13 @@ func (o *operator) run(epochs int) history {
 	return h
 }
 
-// oracleCells is how finely the oracle cuts the ring: no history cuts it finer.
+// oracleCells is the number of token ranges (cells) that the oracle tracks. No history has more
+// partitions.
 const oracleCells = 32
 
 func cellToken(c int) Token { return Token(c) << (64 - 5) }
 
-// oracle keeps all owner sets of all epochs, as bits.
+// oracle stores the owner sets of every epoch as bitmasks.
 type oracle struct {
 	h    history
 	sets [][oracleCells][MaxReplicas][2]uint32 // by epoch
@@ -149,13 +150,14 @@ func newOracle(h history) *oracle {
 	return o
 }
 
-// ownerBits makes sets of owners of a cell.
+// ownerBits returns a function that computes the bitmask of a cell's owners.
 func ownerBits() func(l *Layout, c, n int) uint32 {
 	bits := nodeBits()
 	return func(l *Layout, c, n int) uint32 { return bits(l, l.Owners(l.PartitionOf(cellToken(c)), n)) }
 }
 
-// nodeBits makes sets of nodes, each of which is another one in another datacenter.
+// nodeBits returns a function that converts nodes to a bitmask. A node gets a different bit when it
+// changes datacenter.
 func nodeBits() func(*Layout, []NodeID) uint32 {
 	type placed struct {
 		id         NodeID
@@ -177,10 +179,11 @@ func nodeBits() func(*Layout, []NodeID) uint32 {
 	}
 }
 
-// changed is, by definition, the last epoch at which the sets of a cell differed from the epoch before.
+// changed returns the last epoch up to i in which the owner sets of cell c changed.
 func (o *oracle) changed(i, c, n int) uint64 { return o.last[i][c][n-1] }
 
-// origin is the first epoch of the unbroken run up to i in which this set was an active one.
+// origin returns the epoch since which an owner set of epoch i has been continuously active. side
+// is 0 for the base layout and 1 for the next.
 func (o *oracle) origin(i, c, n, side int) uint64 {
 	set := o.sets[i][c][n-1][side]
 	for i > 0 && slices.Contains(o.sets[i-1][c][n-1][:], set) {

@@ -6,7 +6,7 @@ import (
 	"testing"
 )
 
-// asked draws replicas for some datacenters, one of which may have no node.
+// asked generates random per-datacenter replica counts, possibly for datacenters without nodes.
 func asked(r *rand.Rand) Centers {
 	centers := make(Centers)
 	for left := 1 + r.IntN(MaxReplicas); left > 0; {

@@ -14,8 +14,8 @@ import (
 	"github.com/starling-db/starling/test/long"
 )
 
-// oracleCounts hands out seats by looking at every node for every seat: the fewest for its weight
-// gets the next.
+// oracleCounts computes each node's replica count by brute force. Each replica goes to the eligible
+// node that has the fewest relative to its weight.
 func oracleCounts(in PlanInput, n int) map[NodeID]int {
 	sizes := make(map[string]int)
 	for _, m := range in.Members {
@@ -63,8 +63,8 @@ func TestPlanSpreadsAndBalances(t *testing.T) {
 	}
 }
 
-// checkBalance holds the counts of one prefix against the oracle. Ties may fall otherwise there:
-// hence one off.
+// checkBalance compares the per-node counts of the first n owners with the oracle. The tolerance is
+// at least one because the oracle may break ties differently.
 func checkBalance(t *testing.T, in PlanInput, l *Layout, n int) {
 	t.Helper()
 	zones := len(zoneSizes(l))
@@ -102,7 +102,7 @@ func TestPlanMeetsQuotas(t *testing.T) {
 		zones := len(zoneSizes(l))
 		for n := 1; n <= in.Replicas; n++ {
 			exact, got := zones == 1 || n <= zones, counts(l, n)
-			groups := make(map[int]int) // what those that may share otherwise have more than their quotas, all together
+			groups := make(map[int]int) // total surplus over the quotas, by exchange pool
 			for i, m := range l.Members() {
 				at := (n-1)*len(l.Members()) + i
 				groups[bounds.exchangePool[at]] += got[m.ID] - quota[at]
@@ -125,7 +125,8 @@ func TestPlanMeetsQuotas(t *testing.T) {
 	}
 }
 
-// TestPlanFillsLongerLists: equal nodes differ by one, too, when lists get longer as some join.
+// TestPlanFillsLongerLists checks that the counts of equal nodes still differ by at most one when a
+// join also lengthens the owner lists.
 func TestPlanFillsLongerLists(t *testing.T) {
 	for seed := range uint64(20) {
 		members := testMembers(rand.New(rand.NewPCG(seed, 16)), 15, 1)
@@ -159,7 +160,7 @@ func TestPlanEqualNodesDifferByOne(t *testing.T) {
 	}
 }
 
-// difference is the largest minus the smallest count of a member.
+// difference returns the gap between the largest and smallest per-member partition counts.
 func difference(l *Layout, n int) int {
 	c := counts(l, n)
 	low, high := math.MaxInt, 0
@@ -175,7 +176,7 @@ func TestPlanWeights(t *testing.T) {
 	for i := range members {
 		members[i].Weight = uint32(100 + 20*i)
 	}
-	members[9].Weight = math.MaxUint32 // takes part in every list
+	members[9].Weight = math.MaxUint32 // appears in every owner list
 	l := mustPlan(t, PlanInput{Members: members, Partitions: 1024, Replicas: 3})
 	if n, _ := l.Share(members[9].ID, 1); n != 1024 {
 		t.Errorf("a node that outweighs all others is first owner of %d of 1024 partitions", n)
@@ -210,7 +211,8 @@ func TestPlanIsDeterministic(t *testing.T) {
 	}
 }
 
-// moved counts the new owners among the first n of b, and the least that its counts demand.
+// moved returns the number of replicas that move between a and b at N=n, and the lower bound
+// implied by the per-node counts.
 func moved(a, b *Layout, n int) (got, least int) {
 	for p := range b.Partitions() {
 		for _, id := range b.Owners(p, n) {
@@ -238,7 +240,7 @@ func TestPlanWithNothingNewMovesNothing(t *testing.T) {
 		in.Previous = mustPlan(t, in)
 		again(in)
 	}
-	// Neither after a change.
+	// Replanning also moves nothing after a membership change.
 	for _, zones := range [][]int{{30, 11, 7, 7}, {20, 7, 7}, {12, 5, 5}, {9, 9, 9}} {
 		in := PlanInput{Partitions: 256, Replicas: 7}
 		for z, nodes := range zones {
@@ -286,7 +288,8 @@ func TestPlanMovesLittle(t *testing.T) {
 	}
 }
 
-// TestPlanChangesMoveLittle changes rings of uneven zones, where the least that counts demand can't always be had.
+// TestPlanChangesMoveLittle changes rings with uneven zones, where the lower bound on data movement
+// is not always achievable.
 func TestPlanChangesMoveLittle(t *testing.T) {
 	long.Test(t)
 	members := testMembers(rand.New(rand.NewPCG(15, 15)), 51, 3)
@@ -308,7 +311,8 @@ func TestPlanChangesMoveLittle(t *testing.T) {
 	}
 }
 
-// TestPlanJoinMovesItsShare: who joins is the only new owner anywhere, of its share of the partitions.
+// TestPlanJoinMovesItsShare checks that a join moves at most one replica beyond the new node's
+// share.
 func TestPlanJoinMovesItsShare(t *testing.T) {
 	t.Parallel()
 	for _, c := range []struct{ nodes, zones int }{
@@ -324,7 +328,8 @@ func TestPlanJoinMovesItsShare(t *testing.T) {
 	}
 }
 
-// joinOne adds a node to a ring, and counts how often it is a new owner at N=3, and how often others are.
+// joinOne adds a node to a ring and returns the numbers of replicas gained at N=3 by that node and
+// by the existing nodes.
 func joinOne(t *testing.T, r *rand.Rand, nodes, zones, partitions int) (own, others int) {
 	members := testMembers(r, nodes+1, zones)
 	in := PlanInput{Members: members[:nodes], Partitions: partitions, Replicas: min(MaxReplicas, nodes)}
@@ -336,7 +341,8 @@ func joinOne(t *testing.T, r *rand.Rand, nodes, zones, partitions int) (own, oth
 	return own, got - own
 }
 
-// TestPlanJoinInAnyZones: where zones are uneven others may gain a few partitions.
+// TestPlanJoinInAnyZones checks that existing nodes gain at most a few partitions when a node joins
+// a ring with uneven zones.
 func TestPlanJoinInAnyZones(t *testing.T) {
 	long.Test(t)
 	t.Parallel()
@@ -473,8 +479,8 @@ func TestPlanSpreadsNewcomers(t *testing.T) {
 	}
 }
 
-// TestPlanFollowsMembers changes members, zones, weights and the length of lists all at once, many
-// times over.
+// TestPlanFollowsMembers repeatedly changes members, zones, weights and the owner list length
+// together, and checks zone spread and balance.
 func TestPlanFollowsMembers(t *testing.T) {
 	r := rand.New(rand.NewPCG(7, 7))
 	for range long.Rounds(40) {
@@ -501,8 +507,8 @@ func TestPlanFollowsMembers(t *testing.T) {
 	}
 }
 
-// TestPlanScattersPartners: what a failed node leaves is taken over by many others, not by its
-// neighbours.
+// TestPlanScattersPartners checks that a node shares partitions with most other nodes, so that its
+// load does not fall on a few neighbors when it fails.
 func TestPlanScattersPartners(t *testing.T) {
 	l := mustPlan(t, PlanInput{Members: testMembers(rand.New(rand.NewPCG(8, 8)), 40, 1), Partitions: 1024, Replicas: 3})
 	failed := l.Members()[0].ID
@@ -533,8 +539,8 @@ func TestPlanAtTheBounds(t *testing.T) {
 	}
 }
 
-// TestPlanTerminatesWithManyPartitions: a few nodes in uneven zones and many partitions once took trades
-// for ever.
+// TestPlanTerminatesWithManyPartitions is a regression test: with a few nodes in uneven zones and
+// many partitions, the planner swapped replicas endlessly.
 func TestPlanTerminatesWithManyPartitions(t *testing.T) {
 	members := testMembers(rand.New(rand.NewPCG(12, 12)), 7, 3)
 	in := PlanInput{Members: members[:6], Partitions: 4096, Replicas: 6}

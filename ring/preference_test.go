@@ -6,8 +6,8 @@ import (
 	"testing"
 )
 
-// oraclePreference walks the ring once for every place of the list and takes the first node met
-// whose zone is due.
+// oraclePreference builds a preference list by brute force. For each position, it walks the ring
+// and takes the first unused node from a least-used zone.
 func oraclePreference(l *Layout, p int) []NodeID {
 	list := slices.Clone(l.Owners(p, l.Replicas()))
 	zones, left := zonesOf(l), zoneSizes(l)
@@ -67,8 +67,8 @@ func TestPreferenceAgainstOracle(t *testing.T) {
 	}
 }
 
-// TestPreferenceOfUnevenLayout: a layout that another planner made, without regard to zones, still
-// has complete lists.
+// TestPreferenceOfUnevenLayout checks that preference lists are complete even for a layout from a
+// planner that ignores zones.
 func TestPreferenceOfUnevenLayout(t *testing.T) {
 	r := rand.New(rand.NewPCG(22, 1))
 	for range 100 {
@@ -131,7 +131,7 @@ func checkPreflist(t *testing.T, l *Layout, p, n int, up func(NodeID) bool) {
 	checkTargets(t, l, p, n, got, up)
 }
 
-// checkTargets checks what must hold of targets, whatever their order.
+// checkTargets checks the order-independent invariants of a target list.
 func checkTargets(t *testing.T, l *Layout, p, n int, got []Target, up func(NodeID) bool) {
 	t.Helper()
 	nodes, stoodFor := make(map[NodeID]bool), make(map[NodeID]bool)

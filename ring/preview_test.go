@@ -10,7 +10,7 @@ import (
 	"testing"
 )
 
-// TestPreviewAgainstOracle counts everything again, one node and one partition at a time.
+// TestPreviewAgainstOracle compares Preview with a brute-force count over all nodes and partitions.
 func TestPreviewAgainstOracle(t *testing.T) {
 	r := rand.New(rand.NewPCG(91, 1))
 	for range 25 {
@@ -170,7 +170,7 @@ func TestPreviewRejectsInvalid(t *testing.T) {
 	}
 }
 
-// TestPreviewOfASplit: many more partitions, and not one of them moves.
+// TestPreviewOfASplit checks that the preview of a partition split shows no data movement.
 func TestPreviewOfASplit(t *testing.T) {
 	r := rand.New(rand.NewPCG(93, 1))
 	l := mustPlan(t, PlanInput{Members: testMembers(r, 9, 3), Partitions: 64, Replicas: 7})

@@ -8,7 +8,8 @@ import (
 
 var worldQuorums = []Quorums{{3, 2, 2}, {2, 1, 2}, {2, 2, 1}, {3, 1, 3}, {3, 3, 1}, {1, 1, 1}, {5, 3, 3}, {3, 2, 3}, {3, 3, 3}}
 
-// TestMovesLoseNothing: whatever moves, begins again or is cut, and however late nodes learn of it.
+// TestMovesLoseNothing checks that no write is lost across random rebalances, retries and splits,
+// however late the nodes learn of them.
 func TestMovesLoseNothing(t *testing.T) {
 	commits, reads := 0, 0
 	for seed := range uint64(300) {
@@ -26,14 +27,14 @@ func TestMovesLoseNothing(t *testing.T) {
 	}
 }
 
-// TestEveryMoveRuleIsNeeded: with any rule taken away a promise is broken before long. For two of
-// them it is not a quorum that suffers but the copies beyond it.
+// TestEveryMoveRuleIsNeeded checks that disabling any rebalance rule violates an invariant. Two of
+// the rules protect the replicas beyond the quorum, not the quorum itself.
 func TestEveryMoveRuleIsNeeded(t *testing.T) {
 	long.Test(t)
 	for name, c := range map[string]struct {
 		off  broken
 		thin bool
-		from uint64 // a seed that is known to show it, or the first
+		from uint64 // first seed to try; if nonzero, it is known to cause a violation
 	}{
 		"no fence":                            {off: broken{fence: true}},
 		"owner sets compared, not changed":    {off: broken{changed: true}, from: 2334},

@@ -17,7 +17,7 @@ type sized struct {
 	centers string
 }
 
-// bucketOracle remembers whose a bucket was at each epoch, by both layouts, in each cell.
+// bucketOracle stores a bucket's owners, indexed by epoch, cell and layout (base or next).
 type bucketOracle [][oracleCells][2]sized
 
 func newBucketOracle(h history, b Resize) (o bucketOracle) {
@@ -42,14 +42,15 @@ func newBucketOracle(h history, b Resize) (o bucketOracle) {
 	return o
 }
 
-// changed is the last epoch up to i at which owners or N of a cell differed from the epoch before.
+// changed returns the last epoch up to i in which the cell's owners or N changed.
 func (o bucketOracle) changed(i, cell int) uint64 {
 	for ; i > 0 && o[i][cell] == o[i-1][cell]; i-- {
 	}
 	return uint64(i)
 }
 
-// origin is the first epoch of the unbroken run up to i in which these were active.
+// origin returns the epoch since which the cell's owners and N at epoch i have been continuously
+// active.
 func (o bucketOracle) origin(i, cell, side int) uint64 {
 	is := o[i][cell][side]
 	for i > 0 && slices.Contains(o[i-1][cell][:], is) {
@@ -114,7 +115,7 @@ func TestReplicationGroupsAgainstOracle(t *testing.T) {
 	}
 }
 
-// leftAt is the last epoch at which a bucket left a column that it shared.
+// leftAt returns the last epoch in which a bucket left the shared replication group n.
 func leftAt(h history, n int) (at uint64) {
 	for i, e := range h {
 		for _, b := range testBuckets {
@@ -172,7 +173,7 @@ func TestFollowsWithDedicatedGroups(t *testing.T) {
 				t.Fatalf("epoch %d: %v", next.Number, err)
 			}
 			if len(h[i].dedicatedGroups) == 0 {
-				continue // the first change of N of another bucket may follow as well
+				continue // a forged new group could be a valid first resize of another bucket
 			}
 			at := r.IntN(len(h[i].dedicatedGroups))
 			for name, forge := range map[string]func(*dedicatedGroup){
@@ -256,7 +257,7 @@ func TestResizeMovesEverything(t *testing.T) {
 	l := mustPlan(t, PlanInput{Members: testMembers(r, 3, 1), Partitions: 4, Replicas: 3})
 	again := mustPlan(t, PlanInput{Members: l.Members(), Partitions: 4, Replicas: 3, Previous: l, Version: 1})
 	h := history{Genesis(l)}
-	h.begin(again, Resize{Bucket: 9, Made: 3, To: 5}) // more than there are nodes: the owners stay the same
+	h.begin(again, Resize{Bucket: 9, Made: 3, To: 5}) // N exceeds the node count, so the owners stay
 	j := h.last()
 	c := j.Column(9, 3)
 	if c != MaxReplicas+1 || j.Column(9, c) != c || j.Column(8, 3) != 3 || j.Replicas(c) != 3 || j.NextReplicas(c) != 5 {

@@ -6,7 +6,7 @@ import (
 	"testing"
 )
 
-// testMembers makes n members in zones by turns ("z0", "z1", ...), each of weight 1.
+// testMembers returns n members of weight 1, assigned round-robin to zones "z0", "z1", and so on.
 func testMembers(r *rand.Rand, n, zones int) []Member {
 	members := make([]Member, n)
 	for i := range members {
@@ -19,8 +19,8 @@ func testMembers(r *rand.Rand, n, zones int) []Member {
 	return members
 }
 
-// randomInput draws a planning problem of up to 24 nodes and 256 partitions: zones even or not,
-// weights equal or not.
+// randomInput generates a PlanInput with up to 24 nodes and 256 partitions. Zone sizes and weights
+// may be uniform or random.
 func randomInput(r *rand.Rand) PlanInput {
 	n := 1 + r.IntN(24)
 	zones := 1 + r.IntN(8)
@@ -52,7 +52,7 @@ func mustPlan(t testing.TB, in PlanInput) *Layout {
 	return l
 }
 
-// counts says of how many partitions each member is among the first n owners.
+// counts returns the number of partitions that each member owns at N=n.
 func counts(l *Layout, n int) map[NodeID]int {
 	c := make(map[NodeID]int)
 	for p := range l.Partitions() {
@@ -71,7 +71,7 @@ func zonesOf(l *Layout) map[NodeID]string {
 	return zones
 }
 
-// zoneSizes says how many members each zone has.
+// zoneSizes returns the number of members in each zone.
 func zoneSizes(l *Layout) map[string]int {
 	sizes := make(map[string]int)
 	for _, m := range l.Members() {
@@ -80,8 +80,8 @@ func zoneSizes(l *Layout) map[string]int {
 	return sizes
 }
 
-// checkRounds fails unless the list, cut by the oracle's rule, spreads zones: of every prefix no
-// zone holds more nodes than the most even spread of so many nodes needs.
+// checkRounds fails unless every prefix of list is spread across zones: no zone may have more nodes
+// than the most even distribution requires.
 func checkRounds(t *testing.T, l *Layout, list []NodeID) {
 	t.Helper()
 	zones, sizes := zonesOf(l), zoneSizes(l)

@@ -8,7 +8,8 @@ import (
 	"github.com/spaolacci/murmur3"
 )
 
-// TestTokenOfIsFixed: these are on disk. A change here needs a new storage format.
+// TestTokenOfIsFixed pins token values, which are stored on disk. Changing them requires a new
+// storage format.
 func TestTokenOfIsFixed(t *testing.T) {
 	for _, c := range []struct {
 		bucket uint64
@@ -26,8 +27,8 @@ func TestTokenOfIsFixed(t *testing.T) {
 	}
 }
 
-// TestTokenOfAgainstLibrary compares with another implementation of the hash, at every length up to
-// some blocks.
+// TestTokenOfAgainstLibrary compares TokenOf with an independent MurmurHash3 implementation for
+// every key length up to several blocks.
 func TestTokenOfAgainstLibrary(t *testing.T) {
 	r := rand.New(rand.NewPCG(71, 1))
 	key := make([]byte, 1<<16)

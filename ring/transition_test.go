@@ -9,8 +9,8 @@ import (
 	"testing"
 )
 
-// TestSuccessionAgainstOracle: the tables that each epoch derives from the one before are those of
-// somebody who remembers everything.
+// TestSuccessionAgainstOracle compares the tables that each epoch derives from its predecessor with
+// an oracle that keeps the full history.
 func TestSuccessionAgainstOracle(t *testing.T) {
 	r := rand.New(rand.NewPCG(71, 1))
 	split, aborted := 0, 0
@@ -64,8 +64,8 @@ func checkCell(t *testing.T, o *oracle, i, c int) {
 	}
 }
 
-// TestFenceRangeAgainstOracle: a request about a partition that has been cut since is stale when
-// the owners of any part have changed.
+// TestFenceRangeAgainstOracle checks that a request for a partition that has since been split is
+// stale if the owners of any part have changed.
 func TestFenceRangeAgainstOracle(t *testing.T) {
 	r := rand.New(rand.NewPCG(72, 1))
 	for range 15 {
@@ -76,7 +76,7 @@ func TestFenceRangeAgainstOracle(t *testing.T) {
 				first, last := planned.PartitionRange(p)
 				for n := 1; n <= MaxReplicas; n++ {
 					want := Serve
-					// Where the replica's partitions are the coarser, those beside the range count too.
+					// If the replica's partitions are coarser, widen the range to their bounds.
 					lo, _ := e.PartitionRange(e.PartitionOf(first))
 					_, hi := e.PartitionRange(e.PartitionOf(last))
 					for c := range oracleCells {
@@ -96,7 +96,7 @@ func TestFenceRangeAgainstOracle(t *testing.T) {
 	}
 }
 
-// TestFollows: an epoch follows another, also when both were decoded, and only the very next one does.
+// TestFollows checks that Follows accepts only the immediate successor, including after decoding.
 func TestFollows(t *testing.T) {
 	r := rand.New(rand.NewPCG(73, 1))
 	for range 30 {
@@ -124,7 +124,8 @@ func TestFollows(t *testing.T) {
 	}
 }
 
-// TestFollowsRejectsForgery: any other number in a table, layout or kind is found.
+// TestFollowsRejectsForgery checks that Follows detects a modified table entry, number, layout or
+// epoch kind.
 func TestFollowsRejectsForgery(t *testing.T) {
 	r := rand.New(rand.NewPCG(74, 1))
 	for range 30 {
@@ -166,7 +167,8 @@ func corrupt(r *rand.Rand, m *epochTable, cells int) {
 	(*m)[r.IntN(len(*m))]++
 }
 
-// corruptLayout puts another member in one place, or where there is none turns a weight.
+// corruptLayout returns a copy of l with one owner replaced or, if there is no spare member, one
+// weight changed.
 func corruptLayout(r *rand.Rand, l *Layout) *Layout {
 	members, owners := slices.Clone(l.members), slices.Clone(l.owners)
 	if len(members) == l.replicas {
@@ -182,8 +184,8 @@ func corruptLayout(r *rand.Rand, l *Layout) *Layout {
 	return newLayout(l.version, members, l.Partitions(), l.replicas, owners)
 }
 
-// TestRetriedRebalanceGetsNewOrigin: what was pulled for a move that was given up counts for
-// nothing when the same move is tried again.
+// TestRetriedRebalanceGetsNewOrigin checks that data streamed for an aborted rebalance does not
+// count toward a retry of that rebalance.
 func TestRetriedRebalanceGetsNewOrigin(t *testing.T) {
 	r := rand.New(rand.NewPCG(75, 1))
 	members := testMembers(r, 4, 1)
@@ -267,7 +269,8 @@ func TestSplit(t *testing.T) {
 	}
 }
 
-// TestSplitMovesNothing: the fence lets requests from before pass, and no owner has anything to pull.
+// TestSplitMovesNothing checks that requests planned before a split pass the epoch check, and that
+// no owner has to stream data.
 func TestSplitMovesNothing(t *testing.T) {
 	r := rand.New(rand.NewPCG(78, 1))
 	h := randomHistory(r, 9) // ends stable
@@ -290,7 +293,8 @@ func TestSplitMovesNothing(t *testing.T) {
 	}
 }
 
-// TestEncodingOfSplits: joint epochs of two granularities survive the wire.
+// TestEncodingOfSplits checks that joint epochs whose layouts have different partition counts
+// survive an encoding round trip.
 func TestEncodingOfSplits(t *testing.T) {
 	r := rand.New(rand.NewPCG(79, 1))
 	for range 20 {

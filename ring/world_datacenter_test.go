@@ -6,12 +6,12 @@ import (
 	"github.com/starling-db/starling/test/long"
 )
 
-// worldCenters are the nodes of each datacenter, where quorums go by datacenter.
+// worldCenters holds the bitmask of each datacenter's nodes, for datacenter-aware quorums.
 var worldCenters = [2]uint{1<<(worldNodes/2) - 1, 1<<worldNodes - 1<<(worldNodes/2)}
 
 func (w *world) byCenter() bool { return IsPerDatacenter(w.q.R) || IsPerDatacenter(w.q.W) }
 
-// center is the datacenter that a node is in.
+// center returns the datacenter index of node i, or 0 if the quorums are not datacenter-aware.
 func (w *world) center(i int) int {
 	if !w.byCenter() {
 		return 0
@@ -26,7 +26,7 @@ func (w *world) zone(i int) string {
 	return [2]string{"a/", "b/"}[2*i/worldNodes]
 }
 
-// rules are the quorums by which moves go.
+// rules returns the quorums that govern streaming and commits during a rebalance.
 func (w *world) rules(e *Epoch) Quorums {
 	if w.off.byNumber {
 		return Quorums{w.q.N, w.q.N/2 + 1, w.q.N/2 + 1}
@@ -34,7 +34,7 @@ func (w *world) rules(e *Epoch) Quorums {
 	return Quorums{w.column(e), w.q.R, w.q.W}
 }
 
-// enough reports whether a set of nodes has a quorum of the owners, for a request that node by coordinates.
+// enough reports whether set contains a quorum of owners. by is the index of the coordinator.
 func enough(set, owners uint, level, by int) bool {
 	if !IsPerDatacenter(level) {
 		return ones(set&owners) >= level
@@ -60,10 +60,11 @@ func (w *world) held(copies, owners uint, level, by int) bool {
 	return enough(copies, owners, level, by)
 }
 
-// lasting is how many of so many owners have to hold what a read has returned, for no later one to miss it.
+// lasting returns how many of the owners must store a value returned by a read so that no later
+// read misses it.
 func (w *world) lasting(owners int) int {
 	if w.byCenter() && !IsPerDatacenter(w.q.R) {
-		return max(1, owners-RequiredResponses(w.q.R, w.replicas(w.log.last())[0])+1) // a list may be shorter than N, and W no number that makes up for it
+		return max(1, owners-RequiredResponses(w.q.R, w.replicas(w.log.last())[0])+1) // there may be fewer than N owners, and a non-numeric W does not compensate
 	}
 	return min(w.stable(w.replicas(w.log.last())[0]), owners)
 }
@@ -86,7 +87,7 @@ var centerQuorums = []Quorums{
 	{5, EachQuorum, EachQuorum}, {4, LocalOne, 4}, {4, 4, LocalOne}, {5, 3, EachQuorum}, {5, EachQuorum, 3},
 }
 
-// TestMovesLoseNothingInDatacenters is TestMovesLoseNothing for datacenter-aware consistency
+// TestMovesLoseNothingInDatacenters runs the rebalance simulation with datacenter-aware consistency
 // levels. Owner lists have a random number of nodes from each datacenter.
 func TestMovesLoseNothingInDatacenters(t *testing.T) {
 	long.Test(t)
@@ -106,7 +107,8 @@ func TestMovesLoseNothingInDatacenters(t *testing.T) {
 	}
 }
 
-// TestDatacentersNeedRulesOfTheirOwn: a majority of all owners is none of a datacenter, for pulls as for commits.
+// TestDatacentersNeedRulesOfTheirOwn checks that streaming and commits need datacenter-aware rules,
+// because a majority of all owners need not include a majority of each datacenter.
 func TestDatacentersNeedRulesOfTheirOwn(t *testing.T) {
 	for name, off := range map[string]broken{
 		"majorities of all owners":    {byNumber: true},

@@ -6,8 +6,8 @@ import (
 	"slices"
 )
 
-// name is what a node that is complete writes down: the origin or, with that rule taken away, the
-// owners.
+// name returns the ID under which a node records that it has finished streaming. This is the origin
+// or, if reuseName is set, an ID of the owner set.
 func (w *world) name(e *Epoch, p int, origin uint64) uint64 {
 	if !w.off.reuseName {
 		return origin
@@ -23,7 +23,7 @@ func (w *world) name(e *Epoch, p int, origin uint64) uint64 {
 	return uint64(slices.Index(w.names, set))
 }
 
-// facts are what everybody knows, less what rules were taken away.
+// facts returns the current progress of all nodes, overstated where a commit rule is disabled.
 func (w *world) facts(e *Epoch) Facts {
 	complete := func(id NodeID, p int, origin uint64) bool {
 		for k := range worldRegisters {
@@ -47,8 +47,8 @@ func (w *world) facts(e *Epoch) Facts {
 	}
 }
 
-// drop lets a node drop a register if it may. What it drops must be at all owners by then, if it
-// was acknowledged before they came in.
+// drop deletes register k from node i if that is allowed. By then, all owners must have every
+// dropped write that was acknowledged before their origin epoch.
 func (w *world) drop(i, k int) {
 	e := w.log[w.nodes[i].epoch]
 	p := e.PartitionOf(registerToken(k))
@@ -60,7 +60,7 @@ func (w *world) drop(i, k int) {
 	w.nodes[i].data[k], w.nodes[i].pulled[k] = 0, 0
 	last := w.log.last()
 	if !w.thin || last.Origin(last.PartitionOf(registerToken(k)), w.column(last)) != e.Origin(p, w.column(e)) {
-		return // else its owners may have gone since, in their turn
+		return // skip the check if it is disabled or the owners may have changed again
 	}
 	for _, id := range e.Owners(p, w.column(e)) {
 		for epoch := range e.Origin(p, w.column(e)) {

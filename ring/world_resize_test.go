@@ -7,13 +7,13 @@ import (
 	"github.com/starling-db/starling/test/long"
 )
 
-// worldBucket is the one that the registers are in.
+// worldBucket is the ID of the bucket that holds the registers.
 const worldBucket = 7
 
-// column is where an epoch speaks of the registers' owners.
+// column returns the bucket's replication group in e.
 func (w *world) column(e *Epoch) int { return e.Column(worldBucket, w.q.N) }
 
-// replicas is the bucket's N by both layouts of an epoch.
+// replicas returns the bucket's N in the base and next layouts of e.
 func (w *world) replicas(e *Epoch) [2]int {
 	n := [2]int{e.Replicas(w.column(e)), e.NextReplicas(w.column(e))}
 	if w.off.oldSize {
@@ -22,7 +22,7 @@ func (w *world) replicas(e *Epoch) [2]int {
 	return n
 }
 
-// listed is how long owner lists are.
+// listed returns the length of the owner lists.
 func (w *world) listed() int {
 	if w.sizes == nil {
 		return w.q.N
@@ -30,7 +30,7 @@ func (w *world) listed() int {
 	return worldNodes
 }
 
-// resizes changes the bucket's N with every other move.
+// resizes returns a random change of the bucket's replication for up to half of the rebalances.
 func (w *world) resizes(e *Epoch) []Resize {
 	if w.sizes == nil || w.r.IntN(2) == 0 {
 		return nil
@@ -46,7 +46,7 @@ func (w *world) resizes(e *Epoch) []Resize {
 	return []Resize{to}
 }
 
-// passes is the fence of a node at e for what was planned at an epoch.
+// passes reports whether a node at e serves a request that was planned at the given epoch.
 func (w *world) passes(e *Epoch, epoch, p int, pull bool) bool {
 	planned := w.column(w.log[epoch])
 	first, last := e.PartitionRange(p)
@@ -61,8 +61,8 @@ func (w *world) passes(e *Epoch, epoch, p int, pull bool) bool {
 
 var resizeQuorums = []Quorums{{3, Majority, Majority}, {3, 1, All}, {3, All, 1}, {2, Majority, Majority}, {5, Majority, Majority}, {3, All, Majority}, {1, All, All}}
 
-// TestResizesLoseNothing is TestMovesLoseNothing for a bucket whose N changes back and forth, with
-// or without a change of owners.
+// TestResizesLoseNothing runs the rebalance simulation for a bucket whose N changes back and forth,
+// with or without a change of owners.
 func TestResizesLoseNothing(t *testing.T) {
 	commits, reads, resized := 0, 0, 0
 	for seed := range uint64(300) {
@@ -98,8 +98,8 @@ func spreadWorld(seed uint64, off broken) *world {
 	return w
 }
 
-// TestSpreadsLoseNothing is TestResizesLoseNothing for a bucket whose replica counts per datacenter
-// are repeatedly changed or cleared.
+// TestSpreadsLoseNothing runs the resize simulation for a bucket whose replica counts per
+// datacenter are repeatedly changed or cleared.
 func TestSpreadsLoseNothing(t *testing.T) {
 	long.Test(t)
 	commits, reads, named := 0, 0, 0
@@ -124,7 +124,8 @@ func TestSpreadsLoseNothing(t *testing.T) {
 	}
 }
 
-// TestSpreadsNeedTheirRules: with any of them taken away a promise is broken before long.
+// TestSpreadsNeedTheirRules checks that disabling any of the listed rules violates an invariant
+// when per-datacenter replica counts change.
 func TestSpreadsNeedTheirRules(t *testing.T) {
 	for name, off := range map[string]broken{
 		"replicas serve what was planned with the old column": {oldColumn: true},
@@ -145,7 +146,7 @@ func TestSpreadsNeedTheirRules(t *testing.T) {
 	}
 }
 
-// TestEveryResizeRuleIsNeeded: with any of them taken away a promise is broken before long.
+// TestEveryResizeRuleIsNeeded checks that disabling either resize rule violates an invariant.
 func TestEveryResizeRuleIsNeeded(t *testing.T) {
 	for name, c := range map[string]struct {
 		off broken

@@ -9,25 +9,25 @@ import (
 
 const (
 	worldNodes     = 6
-	worldRegisters = 4 // a token each: partitions are never cut further
+	worldRegisters = 4 // one token each; also the maximum number of partitions
 	worldEpochs    = 48
 )
 
-// broken says which rules a world does without.
+// broken selects the protocol rules that a simulation disables.
 type broken struct {
-	fence, changed, pullFence         bool // none at all; owner sets compared instead; not for pulls
+	fence, changed, pullFence         bool // epoch check: skip it; compare owner sets; skip it for streams
 	readOld, readNew                  bool // in a joint epoch only one layout's quorum is read
 	oneSource, stayersSkip            bool
-	forAcked                          bool // as many sources as meet each write quorum, and not more
+	forAcked                          bool // use only enough sources to intersect every write quorum
 	commitUnfenced, commitIncomplete  bool
 	dropEarly, keepSources, reuseName bool
-	byNumber                          bool // majorities of all owners, where quorums go by datacenter
+	byNumber                          bool // use global majorities in place of per-datacenter quorums
 	oldColumn, oldPulls, oldSize      bool // see world_resize_test.go
 }
 
-// world is a handful of nodes that move partitions by the functions of this package while clients
-// write and read. A register holds the set of all writes that it has seen, which is as hard to get
-// right as any value: a write is lost once some quorum does not see it.
+// world simulates a small cluster that rebalances using this package while clients read and write.
+// Each register stores the set of writes that it has received, which is as demanding as any real
+// value: a write is lost as soon as some quorum misses it.
 type world struct {
 	r         *rand.Rand
 	q         Quorums
@@ -37,43 +37,43 @@ type world struct {
 	nodes     []worldNode
 	ops       []operation
 	written   [worldRegisters]int
-	acked     [2][worldRegisters]uint64           // by the datacenter of the coordinator, the first if there is one
-	ackedAt   [worldRegisters][worldEpochs]uint64 // by the epoch that the write was planned at
-	shown     [2][worldRegisters]uint64           // likewise, by reads, whatever became of the write
-	pool      [][worldRegisters][]uint16          // owner lists that layouts are made of: rings come back
-	names     []uint                              // owner sets by name, where origins are not
+	acked     [2][worldRegisters]uint64           // acknowledged writes, by coordinator datacenter (0 if only one)
+	ackedAt   [worldRegisters][worldEpochs]uint64 // acknowledged writes, by the epoch they were planned at
+	shown     [2][worldRegisters]uint64           // like acked, for writes returned by reads, acknowledged or not
+	pool      [][worldRegisters][]uint16          // owner lists for new layouts; few, so that layouts recur
+	names     []uint                              // owner sets by ID; replaces origins under reuseName
 	version   uint64
-	sizes     []int     // what the bucket's N may become, if it changes
-	centers   []Centers // and how many of its replicas each datacenter may come to hold
-	cut       int       // the node that reaches nobody but itself, or none
+	sizes     []int     // candidate values of N; nil disables resizing
+	centers   []Centers // candidate per-datacenter replica counts
+	cut       int       // the partitioned node; none if >= worldNodes
 	commits   int
 	reads     int
-	violation string // the first promise that was broken
-	thin      bool   // whether to end when a drop leaves an owner without a copy that it should have
+	violation string // the first invariant violation
+	thin      bool   // also fail if a drop leaves an owner without a write that it should have
 }
 
 type worldNode struct {
 	epoch     int
 	data      [worldRegisters]uint64
-	complete  [worldRegisters]uint64 // by origin
-	pulled    [worldRegisters]uint   // by source
-	pulledAt  [worldRegisters]int    // epoch
-	pulledFor [worldRegisters]uint64 // origin
+	complete  [worldRegisters]uint64 // bitmask of fully streamed origins
+	pulled    [worldRegisters]uint   // bitmask of sources streamed so far
+	pulledAt  [worldRegisters]int    // epoch of the last stream
+	pulledFor [worldRegisters]uint64 // origin of the last stream
 }
 
-// operation is a put or get under way. Its messages may come at any time.
+// operation is an in-flight put or get. Its messages may be delayed arbitrarily.
 type operation struct {
 	read     bool
 	by       int
 	epoch    int
 	register int
 	write    uint64
-	answered uint   // by node
-	seen     uint64 // what answers to a read have shown, one or another of them
-	alike    uint64 // what all of them have
-	joins    bool   // the read has its quorums, which differ, and brings them together
-	joined   uint   // by node
-	want     uint64 // what was acknowledged, or shown, before the read began
+	answered uint   // bitmask of nodes that responded
+	seen     uint64 // union of the read responses
+	alike    uint64 // intersection of the read responses
+	joins    bool   // the quorum's responses differed, and read repair is in progress
+	joined   uint   // bitmask of nodes that acknowledged the read repair
+	want     uint64 // writes that were acknowledged or read before this read began
 }
 
 func newWorld(seed uint64, q Quorums, off broken, sizes ...int) *world {
@@ -87,7 +87,7 @@ func newWorld(seed uint64, q Quorums, off broken, sizes ...int) *world {
 		var rows [worldRegisters][]uint16
 		for k := range rows {
 			if rows[k] = w.row(); k > 0 && len(w.pool) > 0 && r.IntN(3) > 0 {
-				rows[k] = w.pool[0][k] // most moves are about one register
+				rows[k] = w.pool[0][k] // most rebalances affect one register
 			}
 		}
 		w.pool = append(w.pool, rows)
@@ -109,7 +109,7 @@ func setOf(ids []NodeID) (set uint) {
 	return set
 }
 
-// note keeps the owner sets of the newest epoch.
+// note records the owner sets of the latest epoch.
 func (w *world) note() {
 	e := w.log.last()
 	var sets [worldRegisters][2]uint
@@ -120,7 +120,7 @@ func (w *world) note() {
 	w.sets = append(w.sets, sets)
 }
 
-// row is an owner list: any, or that of the layout before with one owner replaced.
+// row returns a random owner list, or one from the previous layout with one owner replaced.
 func (w *world) row() []uint16 {
 	row := make([]uint16, 0, worldNodes)
 	for _, i := range w.r.Perm(worldNodes) {
@@ -134,7 +134,7 @@ func (w *world) row() []uint16 {
 	return row
 }
 
-// rows is the owners of so many partitions.
+// rows returns the flattened owner lists for the given number of partitions.
 func (w *world) rows(from [worldRegisters][]uint16, partitions, replicas int) (owners []uint16) {
 	for p := range partitions {
 		owners = append(owners, from[p*worldRegisters/partitions][:replicas]...)
@@ -142,14 +142,14 @@ func (w *world) rows(from [worldRegisters][]uint16, partitions, replicas int) (o
 	return owners
 }
 
-// register draws one, and one of them more often than the others.
+// register returns a random register index, biased toward 0.
 func (w *world) register() int { return max(0, w.r.IntN(3*worldRegisters)-2*worldRegisters) }
 
 func registerToken(k int) Token { return Token(k) << 62 }
 
 func (w *world) reach(i, j int) bool { return i == j || i != w.cut && j != w.cut }
 
-// accept is a node's fence.
+// accept runs node i's epoch check and reports whether the node serves the request.
 func (w *world) accept(i, epoch, k int, pull bool) bool {
 	n := &w.nodes[i]
 	if epoch > n.epoch && !(pull && w.off.pullFence) {
@@ -183,7 +183,7 @@ func (w *world) start(read bool) {
 	w.ops = append(w.ops, op)
 }
 
-// deliver hands one operation to one node, and ends it when it has its quorums.
+// deliver delivers w.ops[at] to node i, and completes the operation if it has reached its quorums.
 func (w *world) deliver(at, i int) {
 	op := &w.ops[at]
 	old, next := w.sets[op.epoch][op.register][0], w.sets[op.epoch][op.register][1]
@@ -230,14 +230,14 @@ func (w *world) deliver(at, i int) {
 		if op.want&^op.seen != 0 {
 			w.violation = fmt.Sprintf("a read of register %d at epoch %d misses what was acknowledged, or shown", op.register, op.epoch)
 		}
-		if 2*needOf(w.q.R, n[0]) > n[0] && 2*needOf(w.q.R, n[1]) > n[1] || IsPerDatacenter(w.q.R) && w.q.R != LocalOne { // else reads may go back in time, moves or none
+		if 2*needOf(w.q.R, n[0]) > n[0] && 2*needOf(w.q.R, n[1]) > n[1] || IsPerDatacenter(w.q.R) && w.q.R != LocalOne { // otherwise reads are not monotonic, even without a rebalance
 			w.shown[w.center(op.by)][op.register] |= op.seen
 		}
 	}
 	w.ops = slices.Delete(w.ops, at, at+1)
 }
 
-// stable is how many of n owners have to hold what a read returns.
+// stable returns how many of n owners must store a value before a read returns it.
 func (w *world) stable(n int) int {
 	if r := needOf(w.q.R, n); r != 1 && !IsPerDatacenter(r) {
 		return n - r + 1
@@ -245,7 +245,8 @@ func (w *world) stable(n int) int {
 	return needOf(w.q.R, n)
 }
 
-// needOf is how many of n owners answer a request at a level, or the level if it goes by datacenter.
+// needOf returns the number of responses that level requires from n owners. Datacenter-aware levels
+// are returned unchanged.
 func needOf(level, n int) int {
 	if IsPerDatacenter(level) {
 		return level
@@ -253,7 +254,7 @@ func needOf(level, n int) int {
 	return RequiredResponses(level, n)
 }
 
-// pull lets a node read a register from one more source.
+// pull streams register k from source node s to node t.
 func (w *world) pull(t, s, k int) {
 	n := &w.nodes[t]
 	e := w.log[n.epoch]
@@ -268,7 +269,7 @@ func (w *world) pull(t, s, k int) {
 	}
 	n.pulledAt[k], n.pulledFor[k] = n.epoch, pull.Origin
 	n.pulled[k] |= 1 << s
-	if w.column(w.log[w.nodes[s].epoch]) == w.column(e) { // else the source knows that the bucket is not in what it is asked for
+	if w.column(w.log[w.nodes[s].epoch]) == w.column(e) { // otherwise the source omits the bucket, which has left the group
 		n.data[k] |= w.nodes[s].data[k]
 	}
 	switch {
@@ -282,7 +283,7 @@ func (w *world) pull(t, s, k int) {
 	}
 }
 
-// decide begins, commits or aborts a move.
+// decide begins, commits or aborts a rebalance.
 func (w *world) decide() {
 	last := w.log.last()
 	switch {
@@ -305,7 +306,7 @@ func (w *world) layout(l *Layout) *Layout {
 		if w.r.IntN(2) == 0 {
 			split, err := Split(l, partitions, w.version)
 			if err != nil {
-				panic(err) // the input is ours
+				panic(err) // the test generates only valid input
 			}
 			return split
 		}
@@ -327,11 +328,12 @@ func ones(set uint) (n int) {
 	return n
 }
 
-// run takes so many steps, in a mixture that the seed draws, or until a promise is broken.
+// run executes random steps and stops early on an invariant violation. The seed determines the mix
+// of step kinds.
 func (w *world) run(steps int) {
 	weights := [...]int{1 + w.r.IntN(6), 1 + w.r.IntN(8), 10 + w.r.IntN(30), w.r.IntN(8), 10 + w.r.IntN(60), 3 + w.r.IntN(12), w.r.IntN(10), w.r.IntN(2)}
 	if w.r.IntN(3) == 0 {
-		weights[3] = 0 // nobody learns of an epoch but by messages
+		weights[3] = 0 // epochs spread only through requests
 	}
 	sum := 0
 	for _, weight := range weights {
