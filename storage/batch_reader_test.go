@@ -11,7 +11,8 @@ import (
 	"github.com/cockroachdb/pebble/v2/vfs"
 )
 
-// One iterator finds what single look-ups do, whatever the order of the keys and wherever items are missing.
+// The batch reader's iterator returns the same results as point lookups, for any key order and with
+// missing items.
 func TestReadMany(t *testing.T) {
 	s := open(t, vfs.NewMem())
 	r := rand.New(rand.NewPCG(1, 2))

@@ -30,7 +30,7 @@ func BenchmarkPut(b *testing.B) {
 			value := make([]byte, 512)
 			var n atomic.Uint64
 			b.ReportAllocs()
-			b.SetParallelism(32) // times two cores
+			b.SetParallelism(32) // 64 writers on two cores
 			b.RunParallel(func(pb *testing.PB) {
 				for pb.Next() {
 					k := key(strconv.FormatUint(n.Add(1), 10), "")
@@ -48,7 +48,7 @@ func BenchmarkPut(b *testing.B) {
 	}
 }
 
-// BenchmarkMerge merges batches of states as a replica gets them, from 64 writers, with one fsync a batch.
+// BenchmarkMerge merges batches of replicated states from 64 writers, with one fsync per batch.
 func BenchmarkMerge(b *testing.B) {
 	for _, size := range []int{1, 32} {
 		b.Run(fmt.Sprintf("batch=%d", size), func(b *testing.B) {
@@ -141,7 +141,7 @@ func BenchmarkColdKeys(b *testing.B) {
 			filters := round%2 == 1
 			b.Run(fmt.Sprintf("%s/filters=%t", op.name, filters), func(b *testing.B) {
 				settle()
-				if s.engine.opts.CacheBytes = 0; filters { // without a cache there is no room for them
+				if s.engine.opts.CacheBytes = 0; filters { // the filters are used only if they fit in the cache
 					s.engine.opts.CacheBytes = cache
 				}
 				before := s.Metrics().CacheMisses

@@ -20,7 +20,7 @@ func largeValue(i int) string {
 	return `"` + hex.EncodeToString(b[1:]) + `"`
 }
 
-// blobFiles are the paths of those of a store.
+// blobFiles returns the sorted paths of the store's blob files.
 func blobFiles(t testing.TB, fs vfs.FS) (paths []string) {
 	t.Helper()
 	names, err := fs.List("/data/node/" + databaseDir)
@@ -34,7 +34,8 @@ func blobFiles(t testing.TB, fs vfs.FS) (paths []string) {
 	return paths
 }
 
-// withBlob is a disk with a closed store of some items, whose values are in one blob file.
+// withBlob returns a file system with a closed store whose values are all in one blob file, and
+// that file's path.
 func withBlob(t *testing.T, items int) (mem *vfs.MemFS, blob string) {
 	t.Helper()
 	mem = vfs.NewCrashableMem()

@@ -20,7 +20,8 @@ import (
 
 func cacheOf(n int64) func(*Options) { return func(o *Options) { o.ItemCacheBytes = n } }
 
-// checkCache compares what the cache would show with what the database holds, while nobody writes.
+// checkCache verifies the cache's accounting, compares its entries with the database, and returns
+// the number of entries. No write may be in flight.
 func (s *testStore) checkCache(t testing.TB) (shown int) {
 	t.Helper()
 	var size int64
@@ -115,7 +116,7 @@ func TestCacheOff(t *testing.T) {
 	}
 }
 
-// Who asks for the digest alone has only that kept, and others still get the item.
+// A digest read caches only the digest, and a later full read still returns the item.
 func TestCacheOfDigests(t *testing.T) {
 	s := open(t, vfs.NewMem(), cacheOf(8<<20))
 	k := key("p", "a")
@@ -137,14 +138,14 @@ func TestCacheOfDigests(t *testing.T) {
 		state.Digest() != digest {
 		t.Errorf("%+v", state)
 	}
-	s.engine.cache.put(stripe, s.engine.cache.shards[stripe].seqlock, newCacheEntry(dbKey, nil, digest)) // by a reader who looked before that
+	s.engine.cache.put(stripe, s.engine.cache.shards[stripe].seqlock, newCacheEntry(dbKey, nil, digest)) // a late insert by an earlier digest read
 	if _, _, _, ok := s.GetCached(k, false); !ok {
 		t.Error("the digest has taken the item's place")
 	}
 	s.checkCache(t)
 }
 
-// The cache keeps to its bytes, and leaves out what would take much of them.
+// The cache stays within its byte limit and does not admit oversized items.
 func TestCacheBound(t *testing.T) {
 	s := open(t, vfs.NewMem(), cacheOf(2<<20))
 	for i := range 4000 {
@@ -168,7 +169,7 @@ func TestCacheBound(t *testing.T) {
 // evictions contend for a few slots.
 func TestCacheUnderWriters(t *testing.T) {
 	const items, rounds = 12, 400
-	// Room for some of them: items of one partition key meet in one shard.
+	// The items share a partition key and therefore a shard, which can hold only some of them.
 	s := open(t, vfs.NewMem(), cacheOf(stripeCount*4096))
 	var floor [items]atomic.Uint64
 	keys := make([]Key, items)
@@ -187,7 +188,7 @@ func TestCacheUnderWriters(t *testing.T) {
 		writers.Go(func() {
 			r := rand.New(rand.NewPCG(1, uint64(w)))
 			for n := range rounds {
-				i := r.IntN(items/2)*2 + w // its own items
+				i := r.IntN(items/2)*2 + w // the writers use disjoint items
 				v := uint64(n + 1)
 				value := binary.BigEndian.AppendUint64(nil, v)
 				_, c, err := s.Put(context.Background(), PutRequest{Key: keys[i], Policy: causal.LastWriteWins,
@@ -213,7 +214,7 @@ func TestCacheUnderWriters(t *testing.T) {
 					t.Errorf("item %d: read %d after %d was there: %v", i, got, before, err)
 					return
 				}
-				for { // what one has seen all others must see
+				for { // later reads must be at least as new as this one
 					now := floor[i].Load()
 					if now >= newest(state) || floor[i].CompareAndSwap(now, newest(state)) {
 						break
@@ -236,7 +237,7 @@ func TestCacheUnderWriters(t *testing.T) {
 	}
 }
 
-// A reader that is overtaken by a writer doesn't bring what it read back.
+// A read that races with a write does not put the stale record into the cache.
 func TestCacheOvertakenReader(t *testing.T) {
 	s := open(t, vfs.NewMem(), cacheOf(8<<20))
 	k := key("p", "a")
@@ -258,7 +259,8 @@ func TestCacheOvertakenReader(t *testing.T) {
 	}
 }
 
-// Nor does one that reads while a writer is between the database and the cache.
+// A read does not populate the cache while a write has been started but not yet published to the
+// cache.
 func TestCacheReaderAmidWriter(t *testing.T) {
 	s := open(t, vfs.NewMem(), cacheOf(8<<20))
 	k := key("p", "a")
@@ -289,7 +291,7 @@ func TestCacheReaderAmidWriter(t *testing.T) {
 	s.checkCache(t)
 }
 
-// What is used is kept, what isn't makes room.
+// Eviction keeps recently used entries and removes unused ones.
 func TestCacheKeepsWhatIsUsed(t *testing.T) {
 	c := newCache(stripeCount * 8 * (cacheEntryOverhead + 1))
 	for i := range 100 {
@@ -308,7 +310,7 @@ func TestCacheKeepsWhatIsUsed(t *testing.T) {
 	}
 }
 
-// Where room is short an item goes before its digest, and what was asked for goes last.
+// Eviction drops an item's record before its digest, and drops recently read items last.
 func TestCacheEviction(t *testing.T) {
 	const value = 2 * cacheEntryOverhead
 	c := newCache(stripeCount * 8 * (cacheEntryOverhead + 1 + value))
@@ -321,7 +323,7 @@ func TestCacheEviction(t *testing.T) {
 		put(i)
 	}
 	has(1, false)
-	put(8) // makes room
+	put(8) // triggers eviction
 	if !has(1, false) || !has(8, false) {
 		t.Error("what was read, or has just come, is gone")
 	}
@@ -343,7 +345,7 @@ func TestCacheEviction(t *testing.T) {
 	}
 }
 
-// The digest of a small item takes as much room as the item, so nothing is left of it.
+// A small item is evicted entirely, because its digest would take as much space as its record.
 func TestCacheDropsSmallItems(t *testing.T) {
 	const value = 16
 	c := newCache(stripeCount * 8 * (cacheEntryOverhead + 1 + value))
@@ -361,13 +363,13 @@ func TestCacheDropsSmallItems(t *testing.T) {
 	}
 }
 
-// Of two keys with one hash each has its own record.
+// Keys with colliding hashes keep separate entries.
 func TestCacheCollision(t *testing.T) {
 	c := newCache(8 << 20)
 	sh := &c.shards[0]
 	c.put(0, 0, newCacheEntry([]byte("a"), []byte("of a"), causal.Digest{1}))
 	hash := maphash.Bytes(c.seed, []byte("b"))
-	*sh.chainHead(maphash.Bytes(c.seed, []byte("a"))), *sh.chainHead(hash) = 0, 1 // as if both had it
+	*sh.chainHead(maphash.Bytes(c.seed, []byte("a"))), *sh.chainHead(hash) = 0, 1 // simulate a hash collision
 	sh.slots[1].hash = hash
 	if k, _, found := c.get(0, []byte("b"), false); found {
 		t.Fatalf("b is shown %q", k.value())
@@ -393,7 +395,7 @@ func TestCacheAdmitsFewNewSmallItems(t *testing.T) {
 			t.Errorf("item %s is cached: %t, want %t", k.Sort, is, cached)
 		}
 	}
-	for i := range room + 1 { // items of one partition key meet in one shard
+	for i := range room + 1 { // items with the same partition key share a shard
 		k := key("p", fmt.Sprint(i))
 		s.put(t, k, s.write("sixteen bytes..."))
 		want(k, i < room)
@@ -438,7 +440,7 @@ func TestBackgroundMergeIsNotCached(t *testing.T) {
 	}
 }
 
-// The block cache has its own size, whatever the memtables take: popular items are read from the disk once.
+// Memtables do not reduce the block cache's capacity, so hot items are read from disk only once.
 func TestBlockCacheBesideMemtables(t *testing.T) {
 	s := open(t, vfs.NewMem(), cacheOf(-1), func(o *Options) { o.CacheBytes, o.MemTableBytes = 4<<20, 3<<20 })
 	const items, popular = 10_000, 200
@@ -452,7 +454,7 @@ func TestBlockCacheBesideMemtables(t *testing.T) {
 			must(t, err)
 		}
 	}
-	for deadline := time.Now().Add(20 * time.Second); time.Now().Before(deadline); { // memtables that wait to be flushed take room for a while
+	for deadline := time.Now().Add(20 * time.Second); time.Now().Before(deadline); { // memtables awaiting a flush use cache capacity temporarily
 		before := s.Metrics().CacheMisses
 		for i := range popular {
 			s.get(t, key(fmt.Sprint(i), ""))

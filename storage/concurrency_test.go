@@ -17,7 +17,7 @@ import (
 	"github.com/starling-db/starling/causal"
 )
 
-// slowLog holds up fsyncs of the log until it is let go.
+// slowLog is an errorfs.Injector that blocks WAL fsyncs until it can receive from hold.
 type slowLog struct{ hold chan struct{} }
 
 func (f *slowLog) String() string { return "slow log" }
@@ -48,8 +48,8 @@ func openWithBlockedWAL(t *testing.T) (s *testStore, release func()) {
 	return s, func() { close(f.hold) }
 }
 
-// While its fsync is under way a write is neither acknowledged nor shown; but it holds up nobody else's
-// write, on the same item either, and whoever waits can leave.
+// A write is neither acknowledged nor visible until its fsync completes. It does not block other
+// writes, even to the same item, and waiters can give up through their context.
 func TestNothingIsShownBeforeItIsDurable(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s, release := openWithBlockedWAL(t)
@@ -79,7 +79,7 @@ func TestNothingIsShownBeforeItIsDurable(t *testing.T) {
 				t.Errorf("%s did not wait: %v", name, err)
 			}
 		}
-		// A write that isn't to be synced waits for nothing.
+		// An unsynced write does not wait for the fsync.
 		_, memory, err := s.Put(ctx, PutRequest{Key: key("b", ""), Write: s.write("z")})
 		must(t, errors.Join(err, memory.Wait(ctx)))
 		wantValues(t, s.get(t, key("b", "")), "z")
@@ -96,7 +96,7 @@ func TestNothingIsShownBeforeItIsDurable(t *testing.T) {
 	})
 }
 
-// Close waits for the commits under way, and they are acknowledged.
+// Close waits for in-flight commits, which then succeed.
 func TestCloseWaits(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s, release := openWithBlockedWAL(t)
@@ -119,8 +119,8 @@ func TestCloseWaits(t *testing.T) {
 	})
 }
 
-// Everything at once on a few items: every write that was acknowledged is in the final state exactly once,
-// the ledger is right, and nobody deadlocks.
+// This test runs a mix of concurrent operations on a few items. Every acknowledged write must be in
+// the final state, the hint accounting must be correct, and nothing may deadlock.
 func TestConcurrency(t *testing.T) {
 	s := open(t, vfs.NewMem())
 	ctx := context.Background()
@@ -163,7 +163,8 @@ func TestConcurrency(t *testing.T) {
 	s.checkLedger(t)
 }
 
-// randomOp does one random thing to k and returns the dot of what it wrote, if that was a write.
+// randomOp applies a random operation to k. If that creates a version, it returns the version's
+// dot.
 func (s *testStore) randomOp(ctx context.Context, r *rand.Rand, k Key) (causal.Dot, error) {
 	switch r.IntN(7) {
 	case 0, 1:
@@ -214,7 +215,8 @@ func (s *testStore) peek(k Key) causal.State {
 	return state
 }
 
-// Latches are taken in one order whatever order the items come in, and given back when the wait is cut short.
+// Stripe locks are acquired in a fixed order regardless of item order, and are released if the wait
+// is canceled.
 func TestStripes(t *testing.T) {
 	s := newStripes()
 	ctx := context.Background()

@@ -172,8 +172,8 @@ func TestConflictLogIsBounded(t *testing.T) {
 	}
 }
 
-// BenchmarkConflictCheck measures the check for an ordinary overwrite, beside a whole merge without
-// an fsync.
+// BenchmarkConflictCheck compares the cost of the conflict check for an ordinary overwrite with
+// that of a whole unsynced merge.
 func BenchmarkConflictCheck(b *testing.B) {
 	r, k := openLWWReplicas(b), key("k", "")
 	first := r[0].putLWW(b, k, r[0].write("first"))

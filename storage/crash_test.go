@@ -13,8 +13,8 @@ import (
 	"github.com/starling-db/starling/causal"
 )
 
-// afterCrash runs check on the store as it is after a power cut now that keeps none, or half, of what was
-// not synced.
+// afterCrash simulates a power loss and runs check on the recovered store. It does so twice,
+// keeping 0% and 50% of the unsynced data.
 func afterCrash(t *testing.T, fs *vfs.MemFS, check func(t *testing.T, s *testStore)) {
 	t.Helper()
 	for _, percent := range []int{0, 50} {
@@ -24,7 +24,7 @@ func afterCrash(t *testing.T, fs *vfs.MemFS, check func(t *testing.T, s *testSto
 	}
 }
 
-// Whatever was acknowledged is there after a power cut in the same moment.
+// Every acknowledged operation survives an immediate power loss.
 func TestAcknowledgedIsDurable(t *testing.T) {
 	ctx := context.Background()
 	k := key("a", "1")
@@ -122,15 +122,16 @@ func TestAcknowledgedIsDurable(t *testing.T) {
 	}
 }
 
-// The power is cut before every single file operation of a first start and an adoption. The next start
-// always succeeds, and once the node has told its id, or its cluster, to anybody, it keeps them.
+// This test simulates a power loss before every disk write of the first Open and of BindToCluster.
+// The next Open must succeed, and the node and cluster IDs must not change once they have been
+// exposed.
 func TestCrashDuringFirstOpen(t *testing.T) {
 	for _, percent := range []int{0, 50} {
 		mem := vfs.NewCrashableMem()
 		rng := rand.New(rand.NewPCG(uint64(percent), 2))
 		type moment struct {
 			fs      *vfs.MemFS
-			id      NodeID // zero: not told yet
+			id      NodeID // zero until Open has returned
 			adopted bool
 		}
 		var mu sync.Mutex // operations come from Pebble's goroutines too
@@ -170,8 +171,8 @@ func TestCrashDuringFirstOpen(t *testing.T) {
 	}
 }
 
-// While writers write, the power is cut again and again: what was acknowledged before each cut is there, and
-// what a reader had seen.
+// This test simulates repeated power losses during concurrent writes. Every write that was
+// acknowledged or read before a crash must survive it.
 func TestCrashUnderLoad(t *testing.T) { withAndWithoutIndex(t, testCrashUnderLoad) }
 
 func testCrashUnderLoad(t *testing.T, setUp, check func(*testStore, testing.TB)) {
@@ -192,7 +193,7 @@ func testCrashUnderLoad(t *testing.T, setUp, check func(*testStore, testing.TB))
 				if err == nil && i%2 == 0 {
 					err = c.Wait(context.Background())
 				} else if err == nil {
-					// A reader that sees it may rely on it, as much as the writer.
+					// A successful read guarantees durability, just like an acknowledgment.
 					_, err = s.Get(context.Background(), k)
 				}
 				if err != nil {

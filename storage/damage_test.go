@@ -12,7 +12,8 @@ import (
 	"github.com/cockroachdb/pebble/v2/vfs"
 )
 
-// quarantineCorrupt sets aside all that was noticed and returns how many records that were.
+// quarantineCorrupt quarantines all records that were detected as corrupt, and returns how many it
+// quarantined.
 func (s *testStore) quarantineCorrupt(t testing.TB) int {
 	t.Helper()
 	n := 0
@@ -26,7 +27,7 @@ func (s *testStore) quarantineCorrupt(t testing.TB) int {
 	return n
 }
 
-// wantDamaged checks which items are listed as damaged.
+// wantDamaged checks that exactly the given items are quarantined.
 func (s *testStore) wantDamaged(t testing.TB, want ...Key) {
 	t.Helper()
 	got, err := s.Quarantine().List(nil, 100)
@@ -37,7 +38,8 @@ func (s *testStore) wantDamaged(t testing.TB, want ...Key) {
 	}
 }
 
-// wantNoVote checks that an item is neither there nor absent.
+// wantNoVote checks that operations on k return a *CorruptRecordError, so that the item is reported
+// as neither present nor absent.
 func (s *testStore) wantNoVote(t testing.TB, k Key) {
 	t.Helper()
 	ctx := context.Background()
@@ -56,7 +58,8 @@ func (s *testStore) wantNoVote(t testing.TB, k Key) {
 	}
 }
 
-// wantCounted checks that leaves are what the sound items say, and how many are damaged.
+// wantCounted checks that a recount finds no incorrect leaves, no new corruption, and the given
+// number of quarantined items.
 func (s *testStore) wantCounted(t testing.TB, damaged int) {
 	t.Helper()
 	found, err := s.MerkleTrees().Recount(context.Background(), LeafRange{All: true}, noDelay)
@@ -65,7 +68,8 @@ func (s *testStore) wantCounted(t testing.TB, damaged int) {
 	}
 }
 
-// damaged is a store with one damaged item among sound ones of its leaf, which was noticed and set aside.
+// damaged returns a store with one quarantined item that shares its leaf with a healthy item. It
+// also returns the quarantined item's key and corrupt bytes.
 func damaged(t *testing.T, fs vfs.FS) (*testStore, Key, []byte) {
 	t.Helper()
 	s := open(t, fs)
@@ -146,7 +150,8 @@ func TestDamagedRecord(t *testing.T) {
 	s.checkTrees(t)
 }
 
-// Before it was set aside a corrupt record takes nothing: neither is lost then.
+// A corrupt record rejects repairs and merges until it is quarantined, so that neither its bytes
+// nor the incoming state are silently lost.
 func TestRepairRequiresQuarantine(t *testing.T) {
 	s := open(t, vfs.NewMem())
 	k := key("a", "")
@@ -167,7 +172,7 @@ func TestRepairRequiresQuarantine(t *testing.T) {
 	}
 }
 
-// What nobody has is gone, and so is what this node need not keep.
+// Repair deletes a quarantined item if no replica has it, or if this node does not need to keep it.
 func TestRepairRemoves(t *testing.T) {
 	for name, m := range map[string]func(*testStore) RepairRequest{
 		"nobody has it": func(*testStore) RepairRequest { return RepairRequest{} },
@@ -194,7 +199,8 @@ func TestRepairRemoves(t *testing.T) {
 	}
 }
 
-// Hints of a damaged record: what was merged since is handed over; what it owed before stays until it is mended.
+// Hints created after a record was quarantined can be handed off. Older hints stay pending until
+// the record is repaired.
 func TestDamagedHints(t *testing.T) {
 	ctx := context.Background()
 	s := open(t, vfs.NewMem())
@@ -238,13 +244,13 @@ func TestDamagedHints(t *testing.T) {
 	}
 }
 
-// A record that only the disk has wrong is written again from the cache.
+// A record that is corrupt on disk but intact in the cache is rewritten from the cache.
 func TestQuarantineRestoresFromCache(t *testing.T) {
 	s := open(t, vfs.NewMem())
 	k := sameLeaf("p", 0)
 	s.put(t, k, s.write("x"))
 	s.put(t, sameLeaf("p", 1), s.write("y"))
-	b := s.engine.newBatch() // which does not say what it changes
+	b := s.engine.newBatch() // bypasses cache invalidation
 	must(t, b.Set(AppendKey(nil, k), []byte("nonsense"), nil))
 	_, err := s.engine.apply(b, true, stripeIndex(k.Token))
 	must(t, err)
@@ -264,7 +270,7 @@ func TestQuarantineRestoresFromCache(t *testing.T) {
 	s.wantDamaged(t)
 }
 
-// A record under a key that no item can have goes to the quarantine, and nothing is left of it.
+// A record with an invalid item key is moved to the quarantine and leaves no item to repair.
 func TestQuarantineInvalidKey(t *testing.T) {
 	s := open(t, vfs.NewMem())
 	bad := append(AppendKey(nil, key("a", "")), 'x')
@@ -283,7 +289,8 @@ func TestQuarantineInvalidKey(t *testing.T) {
 	}
 }
 
-// The quarantine keeps the newest that it has room for, also after a restart.
+// The quarantine keeps the newest records that fit within its size limit, including after a
+// restart.
 func TestQuarantineIsBounded(t *testing.T) {
 	fs := vfs.NewMem()
 	s := open(t, fs)
@@ -330,7 +337,8 @@ func TestQuarantineIsBounded(t *testing.T) {
 	s.wantDamaged(t)
 }
 
-// What is noticed is bounded, and listed pages go on behind the last.
+// The set of detected corrupt keys is bounded, and List resumes after the last key of the previous
+// page.
 func TestDamagedLists(t *testing.T) {
 	s := open(t, vfs.NewMem())
 	for i := range maxCorruptKeys + 10 {
@@ -402,7 +410,7 @@ func TestScrub(t *testing.T) {
 			t.Fatal("no end")
 		}
 	}
-	// The two that are damaged leave their leaves wrong, beside the one that was.
+	// Besides the miscounted leaf, the leaves of the two corrupt items are also incorrect.
 	if all.Items != items || all.CorruptItems != 2 || read < items*50 {
 		t.Errorf("%+v, %d bytes", all, read)
 	}
@@ -413,7 +421,7 @@ func TestScrub(t *testing.T) {
 	}
 }
 
-// Progress that can't be read is a pass that begins anew.
+// If the saved scrub progress is corrupt, the pass restarts from the beginning.
 func TestScrubProgressDamaged(t *testing.T) {
 	s := open(t, vfs.NewMem())
 	if p, err := s.MerkleTrees().ScrubProgress(); err != nil || p != (ScrubProgress{}) {
@@ -425,7 +433,7 @@ func TestScrubProgressDamaged(t *testing.T) {
 	}
 }
 
-// A block that the storage engine finds corrupt fails the store, as any read of it does.
+// A scrub that hits a corrupt Pebble block fails the store, like any other read of that block.
 func TestScrubOfACorruptBlock(t *testing.T) {
 	mem := vfs.NewMem()
 	s := open(t, mem)
@@ -435,7 +443,7 @@ func TestScrubOfACorruptBlock(t *testing.T) {
 	damageTables(t, mem)
 	s, err := tryOpen(mem)
 	if err != nil {
-		return // noticed even earlier
+		return // Open already detected the corruption
 	}
 	defer s.Close()
 	for at, more := (ScrubPosition{}), true; more && err == nil; {
@@ -459,7 +467,7 @@ func FuzzDecodeQuarantined(f *testing.F) {
 	})
 }
 
-// quarantined is a record that was set aside: the bytes that were found under an item's key.
+// Quarantined holds the key and raw bytes of a quarantined record.
 type Quarantined struct{ Key, Value []byte }
 
 // quarantined visits the saved bytes of quarantined records, by bucket and then oldest first. visit

@@ -14,7 +14,7 @@ import (
 	"github.com/cockroachdb/pebble/v2/vfs/errorfs"
 )
 
-// databaseFiles are the paths of the files of the database that are of one kind, oldest first.
+// databaseFiles returns the paths of the WAL ('l') or MANIFEST ('m') files, oldest first.
 func databaseFiles(t *testing.T, fs vfs.FS, kind byte) []string {
 	t.Helper()
 	dir := "/data/node/" + databaseDir
@@ -31,12 +31,14 @@ func databaseFiles(t *testing.T, fs vfs.FS, kind byte) []string {
 	return names
 }
 
-// keepAll is the disk as it is when the process is killed and the machine goes on.
+// keepAll clones fs with all of its unsynced data, which simulates a process crash without a power
+// loss.
 func keepAll(fs *vfs.MemFS) *vfs.MemFS {
 	return fs.CrashClone(vfs.CrashCloneCfg{UnsyncedDataPercent: 100, RNG: rand.New(rand.NewPCG(1, 2))})
 }
 
-// blockFlushes is a disk on which no table is made before it is let go: all that is written stays in the logs.
+// blockFlushes wraps mem to block the creation of SSTables and blob files until letGo is called, so
+// that all writes stay in the WAL.
 func blockFlushes(mem *vfs.MemFS) (fs vfs.FS, letGo func()) {
 	gate := make(chan struct{})
 	return errorfs.Wrap(mem, errorfs.InjectorFunc(func(op errorfs.Op) error {
@@ -47,7 +49,8 @@ func blockFlushes(mem *vfs.MemFS) (fs vfs.FS, letGo func()) {
 	})), sync.OnceFunc(func() { close(gate) })
 }
 
-// putMany writes so many items and waits for them at the end only, as many writers would.
+// putMany writes the given number of items and only then waits for their commits, which simulates
+// concurrent writers.
 func (s *testStore) putMany(t *testing.T, items, size int) {
 	t.Helper()
 	var commits []Commit
@@ -107,7 +110,8 @@ func wantAll(t *testing.T, fs vfs.FS, items int) {
 	mustClose(t, s)
 }
 
-// tryDamages damages a file in several ways and places, each on a disk of its own.
+// tryDamages corrupts file in several ways and at several offsets, each in a fresh clone of the
+// file system, and checks that Open reports the corruption.
 func tryDamages(t *testing.T, killed *vfs.MemFS, file string, items int) {
 	for name, damage := range map[string]func(b []byte, at int) []byte{
 		"a changed byte": func(b []byte, at int) []byte { b[at] ^= 0x10; return b },
@@ -119,7 +123,7 @@ func tryDamages(t *testing.T, killed *vfs.MemFS, file string, items int) {
 			fs := keepAll(killed)
 			rewrite(t, fs, file, func(b []byte) []byte {
 				end := len(b)
-				for b[end-1] == 0 { // room that was set aside
+				for b[end-1] == 0 { // skip preallocated space
 					end--
 				}
 				return damage(b, end*place/places)
@@ -139,7 +143,8 @@ func tryDamages(t *testing.T, killed *vfs.MemFS, file string, items int) {
 	}
 }
 
-// The MANIFEST names the tables: cut short, it would name fewer, and their logs are gone.
+// A truncated MANIFEST must be detected, because it would omit SSTables whose WAL files are already
+// deleted.
 func TestDamagedManifest(t *testing.T) {
 	mem := vfs.NewCrashableMem()
 	s := open(t, mem)
@@ -152,7 +157,8 @@ func TestDamagedManifest(t *testing.T) {
 	tryDamages(t, killed, manifests[len(manifests)-1], 10)
 }
 
-// Behind what was synced there may be anything: part of a write that nobody was told of.
+// Open tolerates arbitrary bytes after the synced offset, because they can belong only to an
+// unacknowledged write.
 func TestTornWriteAfterSyncedOffset(t *testing.T) {
 	mem := vfs.NewCrashableMem()
 	s := open(t, mem)
@@ -211,7 +217,7 @@ func TestMissingLog(t *testing.T) {
 	}
 }
 
-// A note that can't be read says nothing, and is replaced.
+// A corrupt sync log is ignored and rewritten.
 func TestDamagedSyncLog(t *testing.T) {
 	mem := vfs.NewCrashableMem()
 	s := open(t, mem)
@@ -234,7 +240,8 @@ func TestDamagedSyncLog(t *testing.T) {
 	}
 }
 
-// The note holds the files synced last: a MANIFEST stays while logs come and go.
+// The sync log keeps the most recently synced files, so the MANIFEST's entry survives WAL
+// rotations.
 func TestSyncLogIsBounded(t *testing.T) {
 	r, fs := &syncLog{}, vfs.NewMem()
 	note := func(name string) {

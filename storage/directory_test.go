@@ -9,7 +9,8 @@ import (
 	"github.com/cockroachdb/pebble/v2/vfs"
 )
 
-// A directory that is deleted under a running store would take writes until the stop, and then they would be lost.
+// The store fails if its directory is deleted or moved. Otherwise it would keep accepting writes
+// that are lost at shutdown.
 func TestDirectoryDeletedWhileOpen(t *testing.T) {
 	dir := filepath.Join(t.TempDir(), "data")
 	s := open(t, vfs.Default, func(o *Options) { o.Dir = dir })

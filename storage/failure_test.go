@@ -16,7 +16,7 @@ import (
 	"github.com/cockroachdb/pebble/v2/vfs/errorfs"
 )
 
-// faults makes operations of a file system fail once it is switched on.
+// faults is an errorfs.Injector that fails the selected operations while it is enabled.
 type faults struct {
 	on     atomic.Bool
 	choose func(op errorfs.Op) bool
@@ -31,8 +31,8 @@ func (f *faults) MaybeError(op errorfs.Op) error {
 	return nil
 }
 
-// A failed fsync of the log: the write is not acknowledged, and the store refuses everything after, says
-// why, and closes. After a restart on a sound disk all is there that was acknowledged before.
+// After a failed WAL fsync, the write is not acknowledged, all later operations report the failure,
+// and Close returns. Previously acknowledged writes survive a restart on a healthy disk.
 func TestFailedFsync(t *testing.T) {
 	mem := vfs.NewCrashableMem()
 	f := &faults{choose: func(op errorfs.Op) bool {
@@ -55,7 +55,7 @@ func TestFailedFsync(t *testing.T) {
 	default:
 		t.Fatal("not announced")
 	}
-	f.on.Store(false) // a disk that recovers changes nothing
+	f.on.Store(false) // the store stays failed even if the disk recovers
 	for i, err := range s.allOpErrors(context.Background()) {
 		if !errors.Is(err, ErrFailed) {
 			t.Errorf("operation %d: %v", i, err)
@@ -68,9 +68,9 @@ func TestFailedFsync(t *testing.T) {
 	wantValues(t, open(t, mem).get(t, key("before", "")), "x")
 }
 
-// The disk fails at every one of its operations in turn, for good or just once, while writers write enough
-// for log rotations, flushes and compactions. Wherever it is: the process lives, no operation hangs, Close
-// returns, nothing leaks, and after a restart everything is there that was acknowledged.
+// This test fails the nth disk operation for increasing n, once or permanently, under enough load
+// for WAL rotations, flushes and compactions. Nothing may crash, hang or leak, Close must return,
+// and all acknowledged writes must survive a restart.
 func TestEveryFault(t *testing.T) {
 	const most = 4000
 	failedRuns := 0
@@ -87,8 +87,8 @@ func TestEveryFault(t *testing.T) {
 	t.Logf("the store failed in %d runs", failedRuns)
 }
 
-// faultRun makes the nth operation fail, and unless once all after it. It returns false if the load ended
-// before.
+// faultRun fails the nth disk operation and, unless once is set, all later ones. It reports whether
+// the store failed before the workload ended.
 func faultRun(t *testing.T, nth int64, once bool) bool {
 	t.Helper()
 	mem := vfs.NewCrashableMem()
@@ -105,7 +105,7 @@ func faultRun(t *testing.T, nth int64, once bool) bool {
 	s := open(t, errorfs.Wrap(mem, f))
 	f.on.Store(true)
 	acknowledged := loadUntilFailure(t, s)
-	err := s.Close() // which writes, too
+	err := s.Close() // Close also writes to disk
 	failed := s.Err() != nil
 	if (err != nil) != failed {
 		t.Fatalf("operation %d: failed %t, close: %v", nth, failed, err)
@@ -154,8 +154,8 @@ func loadUntilFailure(t *testing.T, s *testStore) map[string]bool {
 	return acknowledged
 }
 
-// When flushes fail, Pebble holds writers up until one succeeds. They must not wait for ever, and Close with
-// them.
+// Pebble stalls writers until a flush succeeds. If flushes keep failing, neither the writers nor
+// Close may block forever.
 func TestFailedFlushLetsWritersGo(t *testing.T) {
 	mem := vfs.NewMem()
 	f := &faults{choose: func(op errorfs.Op) bool {
@@ -201,7 +201,7 @@ func TestFailedBlobFile(t *testing.T) {
 	}
 }
 
-// A disk that fails when the directory is opened is an error of Open, at every one of its operations.
+// This test fails each disk write of Open in turn. A failed Open must leave a usable directory.
 func TestFaultsDuringOpen(t *testing.T) {
 	for nth := int64(1); ; nth++ {
 		var count atomic.Int64
@@ -219,15 +219,14 @@ func TestFaultsDuringOpen(t *testing.T) {
 			if done {
 				return
 			}
-			continue // a failure that doesn't matter, or that came after the start
+			continue // the fault was harmless or occurred after Open
 		}
-		// It leaves a directory that opens once the disk is sound again.
+		// The directory can be opened once the disk is healthy again.
 		mustClose(t, open(t, mem))
 	}
 }
 
-// A table that lost a bit on disk fails the store: it never answers from it, nor as if the item weren't
-// there.
+// A corrupt SSTable fails the store. Reads neither return its data nor report the item as absent.
 func TestCorruptTable(t *testing.T) {
 	mem := vfs.NewMem()
 	s := open(t, mem)
@@ -238,7 +237,7 @@ func TestCorruptTable(t *testing.T) {
 	damageTables(t, mem)
 	s, err := tryOpen(mem)
 	if err != nil {
-		return // noticed even earlier
+		return // Open already detected the corruption
 	}
 	defer s.Close()
 	if state, err := s.Get(context.Background(), k); err == nil {
@@ -302,7 +301,7 @@ func TestDiskFailsInOpen(t *testing.T) {
 			done <- err
 		}()
 		select {
-		case <-done: // with an error or without: it depends on what failed
+		case <-done: // whether there is an error depends on which write failed
 		case <-time.After(time.Minute):
 			t.Fatalf("Open hangs when the disk fails at write %d", nth)
 		}

@@ -8,8 +8,8 @@ import (
 	"github.com/starling-db/starling/causal"
 )
 
-// What is written here is on disks. A change of these bytes needs a new format number, and code that still
-// reads the old one.
+// TestGolden pins the on-disk encodings. Changing them requires a new format number, and code that
+// still reads the old format.
 func TestGolden(t *testing.T) {
 	k := Key{Bucket: 0x0102030405060708, Token: 0xF0F1F2F3F4F5F6F7, Partition: []byte("a\x00b"), Sort: []byte("s")}
 	r := record{actorProcessID: 1, actor: 2, hintTargets: []hintTarget{{node: node(9), kind: kindHintOnly,

@@ -19,10 +19,10 @@ import (
 
 func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
 
-// start is the time at which every test begins.
+// start is the initial time of the fake clock, in Unix milliseconds.
 const start = int64(1_700_000_000_000)
 
-// fakeTime is a clock that moves only when told to.
+// fakeTime is a manually advanced clock.
 type fakeTime struct{ ms atomic.Int64 }
 
 func newFakeTime() *fakeTime {
@@ -34,14 +34,14 @@ func newFakeTime() *fakeTime {
 func (f *fakeTime) now() time.Time          { return time.UnixMilli(f.ms.Load()) }
 func (f *fakeTime) advance(d time.Duration) { f.ms.Add(d.Milliseconds()) }
 
-// seeded is a reader of reproducible random bytes. Not safe for concurrent use: nor need it be.
+// seeded returns a reader of reproducible random bytes. It is not safe for concurrent use.
 func seeded(seed uint64) io.Reader {
 	var key [32]byte
 	binary.LittleEndian.PutUint64(key[:], seed)
 	return rand.NewChaCha8(key)
 }
 
-// testSeeds makes each store of a test run draw other ids, actors and boot ids.
+// testSeeds provides unique seeds, so that each store generates different IDs and actors.
 var testSeeds atomic.Uint64
 
 type testStore struct {
@@ -50,7 +50,7 @@ type testStore struct {
 	time  *fakeTime
 }
 
-// open opens a store on fs with a fake clock; it is closed when the test ends, if the test didn't.
+// open opens a store on fs with a fake clock. Test cleanup closes the store if it is still open.
 func open(t testing.TB, fs vfs.FS, change ...func(*Options)) *testStore {
 	t.Helper()
 	ts, err := tryOpen(fs, change...)
@@ -70,7 +70,7 @@ func tryOpen(fs vfs.FS, change ...func(*Options)) (*testStore, error) {
 		Dir: "/data/node", FS: fs, Rand: seeded(testSeeds.Add(1)), Logger: slog.New(slog.DiscardHandler),
 		CacheBytes: 1 << 20, MemTableBytes: 1 << 20, valueSeparation: defaultValueSeparation,
 	}
-	o.valueSeparation.MinimumSize = 1 // so that all tests have values apart, though most are small
+	o.valueSeparation.MinimumSize = 1 // exercise value separation in all tests, even with small values
 	for _, c := range change {
 		c(&o)
 	}
@@ -100,7 +100,7 @@ func bucketKey(bucket uint64, partition, sort string) Key {
 	for _, c := range []byte(partition) {
 		token = (token ^ uint64(c)) * 1099511628211
 	}
-	token = (token ^ token>>32) * 0xff51afd7ed558ccd // so that the high bits, which name leaf and latch, differ too
+	token = (token ^ token>>32) * 0xff51afd7ed558ccd // mix the high bits, which select the leaf and lock stripe
 	return Key{Bucket: bucket, Token: token, Partition: []byte(partition), Sort: []byte(sort)}
 }
 
@@ -113,7 +113,7 @@ func (s *testStore) write(value string) causal.Write {
 	return causal.Write{RequestID: id, Value: []byte(value)}
 }
 
-// put writes a value durably and returns what came of it.
+// put applies w, waits until it is durable, and returns the result.
 func (s *testStore) put(t testing.TB, k Key, w causal.Write, hintFor ...NodeID) PutResult {
 	t.Helper()
 	r, c, err := s.Put(context.Background(), PutRequest{Key: k, Write: w, Sync: true, FallbackFor: hintFor, Epoch: 5})
@@ -126,7 +126,7 @@ func (s *testStore) put(t testing.TB, k Key, w causal.Write, hintFor ...NodeID) 
 	return r
 }
 
-// overwrite puts a value that replaces all that is there.
+// overwrite puts a value that supersedes all existing versions.
 func (s *testStore) overwrite(t testing.TB, k Key, value string) PutResult {
 	t.Helper()
 	w := s.write(value)
@@ -150,7 +150,7 @@ func (s *testStore) merge(t testing.TB, m MergeRequest) {
 	}
 }
 
-// foreign makes a state as another node would: one version with an actor of its own.
+// foreign returns a state as another node would write it: a single version with a new actor.
 func (s *testStore) foreign(t testing.TB, value string) causal.State {
 	t.Helper()
 	h, err := s.clock.Now()
@@ -179,7 +179,8 @@ func wantValues(t testing.TB, s causal.State, want string) {
 
 func node(b byte) NodeID { return NodeID{0: b, 15: b} }
 
-// raw overwrites what is stored under a key, behind the store's back.
+// raw writes a key and value directly to the engine, bypassing the store's encoding and
+// bookkeeping.
 func (s *testStore) raw(t testing.TB, key, value []byte) {
 	t.Helper()
 	b := s.engine.newBatch()
@@ -196,7 +197,7 @@ func (s *testStore) raw(t testing.TB, key, value []byte) {
 	}
 }
 
-// SettleHint settles one hint.
+// SettleHint acknowledges the delivery of a single hint.
 func (s *testStore) SettleHint(ctx context.Context, h Hint, sent causal.Digest, drop bool) (settled bool, err error) {
 	done, errs := s.HintStore().Ack(ctx, []HintAck{{Hint: h, SentDigest: sent, DropIfHandedOff: drop}})
 	return done[0], errs[0]

@@ -44,7 +44,7 @@ func TestHintLifeCycle(t *testing.T) {
 	if err != nil || !owes {
 		t.Fatalf("got %t, %v", owes, err)
 	}
-	// It changes while it is on its way: the hint stays, in its place.
+	// If the item changes during handoff, the hint remains and keeps its position in the queue.
 	s.put(t, k, s.write("y"))
 	if s.mustAck(t, h, sent.Digest(), true) {
 		t.Fatal("settled with an older state")
@@ -57,7 +57,7 @@ func TestHintLifeCycle(t *testing.T) {
 	if !s.mustAck(t, h, now, true) || len(s.hints(t, node(1))) != 0 {
 		t.Fatal("not settled")
 	}
-	// Another target is still owed: the record stays although this one wanted it dropped.
+	// Another target still has a hint, so the record is kept despite DropIfHandedOff.
 	wantValues(t, s.get(t, k), "x,y")
 	if _, owes, _ := s.HintStore().ItemState(context.Background(), h); owes {
 		t.Error("a settled hint has a state")
@@ -98,7 +98,8 @@ func TestStoreHint(t *testing.T) {
 	wantValues(t, s.get(t, k), "x,y")
 }
 
-// What a strict write owes to an owner that is down is noted with the write itself, whatever the budget.
+// A strict-quorum write stores the hint for a down owner together with the item, even if that
+// exceeds the hint quota.
 func TestPutStoresHintsBeyondBudget(t *testing.T) {
 	s := open(t, vfs.NewMem(), func(o *Options) { o.HintBytesPerTarget = 1 })
 	k := key("a", "1")
@@ -162,7 +163,7 @@ func TestHintBudget(t *testing.T) {
 	if len(s.get(t, key("3", "")).Versions) != 0 {
 		t.Error("a refused copy was kept")
 	}
-	// One more sibling on a record that is kept already grows it, and is refused too.
+	// Adding a sibling to an existing fallback copy also grows it, and is rejected too.
 	if err := merge("1", node(1)); !errors.As(err, &budget) {
 		t.Fatalf("got %v", err)
 	}
@@ -175,10 +176,10 @@ func TestHintBudget(t *testing.T) {
 	if !errors.As(err, &budget) {
 		t.Fatalf("got %v", err)
 	}
-	// A strict write goes on, and its debt is recorded.
+	// A strict-quorum write still succeeds, and its hint is stored.
 	s.put(t, key("7", ""), s.write(value))
 	must(t, s.HintStore().Add(ctx, key("7", ""), node(1), 1))
-	// Room that is given back can be used again.
+	// Released quota can be reused.
 	k := key("1", "")
 	if !s.mustAck(t, s.hints(t, node(1))[0], s.get(t, k).Digest(), true) {
 		t.Fatal("not settled")
@@ -187,7 +188,7 @@ func TestHintBudget(t *testing.T) {
 	s.checkLedger(t)
 }
 
-// checkLedger compares the ledger with what the database holds.
+// checkLedger compares the in-memory hint usage with the hints in the database.
 func (s *testStore) checkLedger(t testing.TB) {
 	t.Helper()
 	total := int64(0)
@@ -214,8 +215,8 @@ func (s *testStore) checkLedger(t testing.TB) {
 	}
 }
 
-// Random changes of hints, with restarts: the ledger always is the sum of what is stored, and every hint has
-// a record that lists it.
+// This test applies random hint operations and restarts. The hint usage must match the stored
+// hints, and every hint must be listed in its item's record.
 func TestLedgerOracle(t *testing.T) {
 	fs := vfs.NewMem()
 	s := open(t, fs)
@@ -249,7 +250,7 @@ func TestLedgerOracle(t *testing.T) {
 	s.checkLedger(t)
 }
 
-// ackSome settles a few hints in one batch, some of them with a digest that isn't the present one.
+// ackSome acknowledges the target's hints in one batch, some of them with a mismatched digest.
 func (s *testStore) ackSome(t testing.TB, r *rand.Rand, target NodeID) {
 	t.Helper()
 	var batch []HintAck
@@ -259,7 +260,7 @@ func (s *testStore) ackSome(t testing.TB, r *rand.Rand, target NodeID) {
 			st.SentDigest[0]++
 		}
 		batch = append(batch, st)
-		if r.IntN(2) == 0 { // the same one twice
+		if r.IntN(2) == 0 { // duplicate acknowledgment
 			batch = append(batch, st)
 		}
 	}
@@ -295,7 +296,7 @@ func TestDropBucket(t *testing.T) {
 	s.checkLedger(t)
 }
 
-// More hints than go into one batch are dropped all the same.
+// DropBucket deletes all of a bucket's hints, even if that takes several batches.
 func TestDropManyHints(t *testing.T) {
 	s := open(t, vfs.NewMem())
 	b := s.engine.newBatch()
@@ -317,7 +318,7 @@ func TestDropManyHints(t *testing.T) {
 	}
 }
 
-// A damaged hint neither stops the others nor is lost: the next start makes it anew from its record.
+// A corrupt hint does not block other hints, and the next Open rebuilds it from the item's record.
 func TestCorruptHint(t *testing.T) {
 	fs := vfs.NewMem()
 	s := open(t, fs)
@@ -339,7 +340,7 @@ func TestCorruptHint(t *testing.T) {
 		t.Fatalf("got %+v", hints)
 	}
 	s.checkLedger(t)
-	// A hint that lost its record is swept when somebody tries to settle it.
+	// An orphaned hint is deleted when it is acknowledged.
 	s.raw(t, nothing, appendHintValue(nil, nothing, kindFallbackCopy, 1, 500))
 	s.items.hintUsage.apply(hintUsageDelta{target: node(1), numHints: 1, bytes: 500})
 	if !s.mustAck(t, s.hints(t, node(1))[0], causal.Digest{}, true) || len(s.hints(t, node(1))) != 3 {

@@ -28,7 +28,8 @@ func TestEvictedRequestID(t *testing.T) {
 		t.Fatal("the item has not evicted the first request id")
 	}
 
-	// The only coordinator tells a retry from a first attempt that was overtaken.
+	// As the item's only coordinator, the store can distinguish a retry from a delayed first
+	// attempt.
 	if r := s.put(t, k, applied); !r.AlreadyApplied {
 		t.Error("a retry created a second version")
 	}
@@ -90,7 +91,8 @@ func TestRequestLogIsBounded(t *testing.T) {
 	}
 }
 
-// Crashes add actors to an item only until it has a durable one, whose versions no crash loses.
+// Each crash adds an actor to an item until the item gets a durable actor, whose versions survive
+// every crash.
 func TestDurableActor(t *testing.T) {
 	fs, k := vfs.NewCrashableMem(), key("hot", "")
 	s := open(t, fs)

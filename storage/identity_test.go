@@ -41,7 +41,7 @@ func TestIdentityDamage(t *testing.T) {
 	}
 }
 
-// A newer format is refused as such, whatever the rest of the file is like.
+// A newer format yields an *UnsupportedFormatError, regardless of the rest of the file.
 func TestIdentityNewerFormat(t *testing.T) {
 	b := []byte(identityTitle + "format: 5\nsomething: else\n")
 	_, err := decodeIdentity("file", b)

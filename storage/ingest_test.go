@@ -20,7 +20,7 @@ import (
 	"github.com/starling-db/starling/causal"
 )
 
-// bulkMerges are merges of new items in the order of their keys, enough for tables.
+// bulkMerges returns merges of new items, sorted by key and large enough for SSTable ingestion.
 func bulkMerges(t testing.TB, s *testStore) []MergeRequest {
 	t.Helper()
 	var merges []MergeRequest
@@ -34,7 +34,7 @@ func bulkMerges(t testing.TB, s *testStore) []MergeRequest {
 	return merges
 }
 
-// mergeMany merges, waits, and says whether tables were made of it.
+// mergeMany runs a bulk merge, waits for its commit, and reports whether it used SSTable ingestion.
 func (s *testStore) mergeMany(t testing.TB, merges []MergeRequest) (tables bool) {
 	t.Helper()
 	before := s.engine.ingestWriter.numFilesCreated.Load()
@@ -45,7 +45,7 @@ func (s *testStore) mergeMany(t testing.TB, merges []MergeRequest) (tables bool)
 	return s.engine.ingestWriter.numFilesCreated.Load() > before
 }
 
-// records are all items as they are stored.
+// records returns the encoded records of all items, by database key.
 func (s *testStore) records(t testing.TB) map[string]string {
 	t.Helper()
 	all := make(map[string]string)
@@ -56,7 +56,7 @@ func (s *testStore) records(t testing.TB) map[string]string {
 	return all
 }
 
-// Whatever is here before, merging by tables has the outcome of merging.
+// A bulk merge has the same result as a regular merge, regardless of the existing data.
 func TestTablesMergeAlike(t *testing.T) {
 	ctx := context.Background()
 	theirs := open(t, vfs.NewMem())
@@ -104,7 +104,7 @@ func TestTablesMergeAlike(t *testing.T) {
 				levels = append(levels, m.State.MaxHLC())
 			}
 			slices.Sort(levels)
-			for p := range 1 << testBits { // the first ten are denied
+			for p := range 1 << testBits { // the ten oldest items are rejected
 				must(t, s.WatermarkStore().Set(ctx, testBits,
 					[]Watermarks{{Group: 3, Partition: p, LowWatermark: levels[9], GCThreshold: levels[9]}}))
 			}
@@ -138,7 +138,7 @@ func TestTablesMergeAlike(t *testing.T) {
 				t.Errorf("the outcome differs from that of %d items", len(all))
 			}
 			other.checkTrees(t)
-			for _, m := range merges { // and what the cache says
+			for _, m := range merges { // also compare reads through the cache
 				want, wantErr := one.Get(ctx, m.Key)
 				got, err := other.Get(ctx, m.Key)
 				if (err == nil) != (wantErr == nil) || got.Digest() != want.Digest() {
@@ -149,7 +149,7 @@ func TestTablesMergeAlike(t *testing.T) {
 	}
 }
 
-// Tables of a bucket don't reach into another one, so that Pebble has nothing to compact.
+// Ingested SSTables do not span buckets, so they do not overlap and Pebble need not compact them.
 func TestTablesDoNotOverlap(t *testing.T) {
 	s := open(t, vfs.NewMem())
 	all := bulkMerges(t, s)
@@ -172,7 +172,7 @@ func TestTablesDoNotOverlap(t *testing.T) {
 	s.checkTrees(t)
 }
 
-// Clients write the same items meanwhile: nothing is lost of either.
+// Ingestion and concurrent puts to the same items do not lose each other's versions.
 func TestTablesBesideWrites(t *testing.T) {
 	s := open(t, vfs.NewMem())
 	merges := bulkMerges(t, s)
@@ -206,7 +206,7 @@ func TestTablesBesideWrites(t *testing.T) {
 	s.checkTrees(t)
 }
 
-// What is here already, but was never synced, is durable as well when the commit is done.
+// The commit of a bulk merge also makes items durable that were already present but unsynced.
 func TestTablesSyncWhatWasThere(t *testing.T) {
 	fs := vfs.NewCrashableMem()
 	s := open(t, fs)
@@ -252,7 +252,8 @@ func TestCrashBesideTables(t *testing.T) {
 			change()
 		}
 		merges := bulkMerges(t, s)
-		// An older write in a leaf of theirs that may be lost though the tables are not.
+		// An earlier unsynced write to the same leaf, which may be lost even if the ingested
+		// SSTables survive.
 		before := merges[0].Key
 		before.Token, before.Partition = before.Token^1, []byte("before")
 		must(t, errors.Join(s.Merge(context.Background(), []MergeRequest{{Key: before, State: s.foreign(t, "x")}})...))
@@ -295,13 +296,13 @@ func TestCrashBesideTables(t *testing.T) {
 	}
 }
 
-// What a crash has left of a table that was not taken in goes at the next start.
+// Open deletes SSTables that a crash left behind before they were ingested.
 func TestLeftTables(t *testing.T) {
 	fs := vfs.NewMem()
 	s := open(t, fs)
 	merges := bulkMerges(t, s)
 	s.mergeMany(t, merges)
-	s.wantCounted(t, 0) // which makes sure of the leaves of a new store
+	s.wantCounted(t, 0) // the recount marks the new store's leaves as verified
 	mustClose(t, s)
 	left, err := fs.Create("/data/node/db/"+ingestFilePrefix+"1.sst", vfs.WriteCategoryUnspecified)
 	must(t, errors.Join(err, left.Close()))

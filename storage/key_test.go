@@ -9,14 +9,14 @@ import (
 	"testing"
 )
 
-// compareKeys is what the encoding must preserve.
+// compareKeys defines the order that the key encoding must preserve.
 func compareKeys(a, b Key) int {
 	return cmp.Or(cmp.Compare(a.Bucket, b.Bucket), cmp.Compare(a.Token, b.Token),
 		bytes.Compare(a.Partition, b.Partition), bytes.Compare(a.Sort, b.Sort))
 }
 
-// edgeCaseBytes draws strings from the bytes that the escape is about, short enough that many are beginnings of
-// others.
+// edgeCaseBytes generates a string of the bytes that matter for escaping. The strings are short, so
+// that many are prefixes of others.
 func edgeCaseBytes(r *rand.Rand, least int) []byte {
 	alphabet := []byte{0x00, 0x01, 0x02, 'a', 0xFE, 0xFF}
 	b := make([]byte, least+r.IntN(5))

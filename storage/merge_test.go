@@ -30,7 +30,7 @@ func TestMergeBatch(t *testing.T) {
 	if !errors.As(errs[100], &keyErr) {
 		t.Errorf("got %v", errs[100])
 	}
-	// One key many times in a batch: every state counts.
+	// If a key occurs several times in a batch, all of its states are merged.
 	wantValues(t, s.get(t, key("7", "")), "7,47,87")
 	if errs := s.Merge(context.Background(), nil); len(errs) != 0 {
 		t.Errorf("got %v", errs)
@@ -53,7 +53,7 @@ func TestMergeIsIdempotent(t *testing.T) {
 	}
 }
 
-// A merge that would make a state nobody can decode is refused.
+// A merge is rejected if its result would have too many versions to be decoded.
 func TestMergeTooManyVersions(t *testing.T) {
 	s := open(t, vfs.NewMem())
 	k := key("a", "")
@@ -76,7 +76,8 @@ func TestMergeTooManyVersions(t *testing.T) {
 	}
 }
 
-// TestDigest: it is the digest of what Read returns, and its commit is the one that Read's is.
+// TestDigest checks that StartGetDigest returns the digest of StartGet's state, and the same
+// commit.
 func TestDigest(t *testing.T) {
 	s := open(t, vfs.NewMem())
 	s.put(t, key("there", ""), s.write("x"))
@@ -95,7 +96,8 @@ func TestDigest(t *testing.T) {
 	}
 }
 
-// TestThen: who asks is told once, whether the commit is done already or not.
+// TestThen checks that each OnDone callback runs once, whether it is registered before or after the
+// commit completes.
 func TestThen(t *testing.T) {
 	s := open(t, vfs.NewMem())
 	for range 100 {
@@ -124,8 +126,8 @@ func TestThen(t *testing.T) {
 	}
 }
 
-// A corrupt record is an error that names the key: for it alone, not for the rest of the batch, and never an
-// empty item.
+// A corrupt record yields an error that identifies its key, never an empty item. The rest of the
+// batch is unaffected.
 func TestCorruptRecord(t *testing.T) {
 	s := open(t, vfs.NewMem())
 	bad, good := key("bad", ""), key("good", "")

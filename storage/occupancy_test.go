@@ -10,7 +10,7 @@ func (t *leafIndex) holds(bucket uint64, first, last int) bool {
 		func(leaf int) bool { return t.get(leafID{bucket, uint16(leaf)}) != (Leaf{}) })
 }
 
-// Whether there is anything in a range is what one would find by looking at each of its leaves.
+// The occupancy index agrees with a scan of every leaf in the range.
 func TestHolds(t *testing.T) {
 	rng := rand.New(rand.NewPCG(1, 2))
 	trees, there := newLeafIndex(), make(map[leafID]bool)
@@ -50,7 +50,7 @@ func TestHolds(t *testing.T) {
 	}
 }
 
-// All partitions but a few of 256 are empty, as on a node of a large cluster.
+// Only 16 of 256 partitions have items, as on a node of a large cluster.
 func BenchmarkHolds(b *testing.B) {
 	trees := newLeafIndex()
 	for leaf := range 16 {

@@ -30,7 +30,7 @@ func TestPositionDetectsRollback(t *testing.T) {
 			}
 			value := fmt.Sprint("value ", run)
 			if rng.IntN(80) == 0 {
-				value = strings.Repeat("x", 700<<10) // Pebble keeps a batch of more than half a memtable apart
+				value = strings.Repeat("x", 700<<10) // over half a memtable, so Pebble takes its large-batch path
 			}
 			s.overwrite(t, key("a", fmt.Sprint(i)), value)
 			if now := s.LogPosition().Acknowledged(); now <= told {
@@ -59,7 +59,8 @@ func TestPositionDetectsRollback(t *testing.T) {
 	}
 }
 
-// A copy that was found out goes on behind what its peers remember, also when it is advanced twice, or crashes at once.
+// After a disk rollback is detected, AdvanceTo moves the position past the one that peers recorded.
+// Neither a later call with a lower value nor an immediate crash undoes that.
 func TestAdvance(t *testing.T) {
 	fs := vfs.NewCrashableMem()
 	s := open(t, fs)
@@ -83,7 +84,7 @@ func TestAdvance(t *testing.T) {
 	})
 }
 
-// What is written soon is there when the process was killed, and durable with the next write that is.
+// A SetMetaNoSync write becomes durable with the next synced write.
 func TestSetMetaSoon(t *testing.T) {
 	fs := vfs.NewCrashableMem()
 	s := open(t, fs)

@@ -9,7 +9,7 @@ import (
 	"github.com/starling-db/starling/causal"
 )
 
-// A slice marks the last chosen proposal of an item, keeps it beside a later undecided one, and
+// A log segment marks an item's last chosen proposal, keeps it alongside a later undecided one, and
 // omits a proposal that no owner stored.
 func TestSliceRecordsOutcomesOfProposals(t *testing.T) {
 	s := openLinear(t, vfs.NewMem())

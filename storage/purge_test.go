@@ -8,7 +8,8 @@ import (
 	"github.com/starling-db/starling/causal"
 )
 
-// A pass that looks through a leaf between the staging of a write and its batch doesn't see the item: it must stay due.
+// A purge pass that scans a leaf after a write is staged but before it is applied misses the item,
+// so the leaf must remain scheduled.
 func TestWriteBesideAPurge(t *testing.T) {
 	s := open(t, vfs.NewMem())
 	k := key("a", "")

@@ -41,7 +41,8 @@ func TestPutLastWriteWins(t *testing.T) {
 	wantValues(t, s.get(t, k), "2")
 }
 
-// A request id that the item knows, live or replaced, mints nothing; also after a restart.
+// Retrying the request ID of a live or superseded version creates no new version, even after a
+// restart.
 func TestPutRepeated(t *testing.T) {
 	fs := vfs.NewMem()
 	s := open(t, fs)
@@ -64,7 +65,7 @@ func TestPutRepeated(t *testing.T) {
 	wantValues(t, again.State, "two")
 }
 
-// The actor stays with the record for as long as the process lives, and no longer than the record.
+// A record keeps its actor until the process restarts or the record is dropped.
 func TestActor(t *testing.T) {
 	fs := vfs.NewMem()
 	s := open(t, fs)
@@ -105,7 +106,8 @@ func TestRequestWindow(t *testing.T) {
 		r, _, err := s.Put(context.Background(), PutRequest{Key: k, Write: w})
 		return r, err
 	}
-	// From a client whose estimate is a little ahead: minted no earlier than that.
+	// If the client's clock estimate is slightly ahead, the version's timestamp is no earlier than
+	// the request ID's.
 	s.time.advance(400 * time.Millisecond)
 	ahead := s.write("ahead")
 	s.time.advance(-400 * time.Millisecond)
@@ -113,7 +115,7 @@ func TestRequestWindow(t *testing.T) {
 	if err != nil || r.Version.Dot.HLC.Millis() < ahead.RequestID.Millis() {
 		t.Fatalf("got %v, %v", r.Version.Dot, err)
 	}
-	// From far ahead: refused.
+	// A request ID far in the future is rejected.
 	s.time.advance(time.Hour)
 	far := s.write("far")
 	s.time.advance(-time.Hour)
@@ -131,7 +133,7 @@ func TestRequestWindow(t *testing.T) {
 	if !errors.Is(err, ErrRequestIDTooOld) || !errors.As(err, &tooOld) || tooOld.Age <= tooOld.Window {
 		t.Fatalf("got %v", err)
 	}
-	// What was minted in time is known for longer than that.
+	// A request that was applied within the retry window is still recognized after it.
 	if r, err := put(last); err != nil || !r.AlreadyApplied {
 		t.Fatalf("got %+v, %v", r, err)
 	}
@@ -176,7 +178,7 @@ func TestLimits(t *testing.T) {
 		limit.What != "siblings" {
 		t.Fatalf("got %v", err)
 	}
-	// Merges are not refused, and what brings a too large item down is let through.
+	// The limit does not apply to merges, or to writes that shrink an oversized item.
 	s.merge(t, MergeRequest{Key: k, State: s.foreign(t, "y"), Sync: true})
 	s.merge(t, MergeRequest{Key: k, State: s.foreign(t, "z"), Sync: true})
 	w := s.write("four")

@@ -16,7 +16,7 @@ import (
 	"github.com/starling-db/starling/causal"
 )
 
-// Range against a map, in random buckets with random bounds, limits and directions.
+// TestRangeOracle compares Range with a map, using random buckets, bounds, limits and directions.
 func TestRangeOracle(t *testing.T) {
 	s := open(t, vfs.NewMem())
 	r := rand.New(rand.NewPCG(7, 8))
@@ -81,7 +81,7 @@ func checkRange(t *testing.T, oracle map[string]string, req RangeRequest, items 
 	}
 }
 
-// A caller that goes on behind the last key sees every item once.
+// A caller that resumes after the last key of each page sees every item once.
 func TestRangePages(t *testing.T) {
 	s := open(t, vfs.NewMem())
 	const n = 50
@@ -122,7 +122,8 @@ func TestRangeWithDamagedKey(t *testing.T) {
 	}
 }
 
-// Who can't take much is told how large a record is, and gets what comes before it.
+// A read with a size limit reports the size of an oversized record. Range first returns the items
+// before that record.
 func TestLargeRecords(t *testing.T) {
 	s := open(t, vfs.NewMem())
 	const most, size = 1000, 10_000

@@ -24,7 +24,8 @@ func TestFiltersFit(t *testing.T) {
 	}
 }
 
-// New keys are written to a store whose items are in the last level: filters say that they are new.
+// Writes of new keys use Bloom filters to avoid reads, even if all existing items are in the last
+// level.
 func TestNewKeysAreFiltered(t *testing.T) {
 	const items = 300
 	s := open(t, vfs.NewMem())
@@ -51,7 +52,8 @@ func TestNewKeysAreFiltered(t *testing.T) {
 	}
 }
 
-// A table that can't be read fails a write's look-up, and the store: the item must not pass for a new one.
+// If a write's lookup hits an unreadable SSTable, both the write and the store fail. The item must
+// not be mistaken for a new one.
 func TestUnreadableTableFailsWrites(t *testing.T) {
 	f := &faults{choose: func(op errorfs.Op) bool { return isSSTableOrBlob(op.Path) && op.Kind == errorfs.OpFileReadAt }}
 	s := open(t, errorfs.Wrap(vfs.NewMem(), f), func(o *Options) { o.ItemCacheBytes = -1 })

@@ -45,7 +45,8 @@ func TestRecordRoundTrip(t *testing.T) {
 	}
 }
 
-// Damage is never taken for data: not a flipped bit, a missing end, something appended, nor another key.
+// Decoding detects flipped bits, truncation, trailing bytes and a record stored under the wrong
+// key.
 func TestRecordDamage(t *testing.T) {
 	dbKey := AppendKey(nil, key("p", "s"))
 	r := sampleRecord(2)
@@ -70,7 +71,7 @@ func TestRecordDamage(t *testing.T) {
 	}
 }
 
-// reseal gives b a checksum that fits, so that fuzzing gets behind it.
+// reseal returns a copy of b with a valid checksum, so that fuzzing reaches the decoder.
 func reseal(key, b []byte) []byte {
 	b = bytes.Clone(b)
 	if len(b) >= headerSize {
@@ -120,7 +121,7 @@ func FuzzDecodeHint(f *testing.F) {
 	})
 }
 
-// Hints of a target come in the order of their age.
+// A target's hint keys sort oldest first.
 func TestHintKeyOrder(t *testing.T) {
 	r := rand.New(rand.NewPCG(5, 6))
 	for range 20_000 {

@@ -15,7 +15,8 @@ import (
 	"github.com/cockroachdb/pebble/v2/vfs"
 )
 
-// TestWithoutKeys plants a key wherever a line of the log may have one, and looks that the rest stays.
+// TestWithoutKeys checks that RedactKeys removes a key from every place in a log record where one
+// can occur, and preserves the rest.
 func TestWithoutKeys(t *testing.T) {
 	const key = "planted"
 	stored := AppendKey(nil, Key{Bucket: 1, Token: 255, Partition: []byte(key)})
@@ -54,7 +55,8 @@ func TestWithoutKeys(t *testing.T) {
 	}
 }
 
-// pebbleError is an error of Pebble that names a key: a table takes them in their order only.
+// pebbleError returns a Pebble error that contains key. It provokes one by writing SSTable keys out
+// of order.
 func pebbleError(t *testing.T, key []byte) error {
 	t.Helper()
 	file, err := vfs.NewMem().Create("table", vfs.WriteCategoryUnspecified)

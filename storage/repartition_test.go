@@ -10,8 +10,8 @@ import (
 	"github.com/starling-db/starling/causal"
 )
 
-// A cut and its end leave what tokens are claimed at as it was, or claim less; a crash at any time leaves one number of
-// partitions or the other.
+// Splitting partitions or undoing a split preserves or weakens each token's watermarks. The change
+// is atomic: a crash leaves either the old or the new partition count.
 func TestClaimsAtOtherNumbersOfPartitions(t *testing.T) {
 	claim := func(p, floor, purge int) Watermarks {
 		return Watermarks{Group: 3, Partition: p, LowWatermark: causal.HLC(floor), GCThreshold: causal.HLC(purge)}

@@ -16,7 +16,7 @@ import (
 	"github.com/starling-db/starling/causal"
 )
 
-// segmentItems is what a slice shows of the changes of some processes, by partition key.
+// segmentItems returns the states in a segment that the given processes wrote, by partition key.
 func (s *testStore) segmentItems(t testing.TB, l *Segment, processes ...uint64) map[string][]causal.State {
 	t.Helper()
 	out := map[string][]causal.State{}
@@ -39,7 +39,7 @@ func (s *testStore) segmentItems(t testing.TB, l *Segment, processes ...uint64) 
 	return out
 }
 
-// wantSegmentItems compares the values that a slice shows of this process's changes.
+// wantSegmentItems checks the values in a segment that this process wrote.
 func (s *testStore) wantSegmentItems(t testing.TB, l *Segment, want map[string]string) {
 	t.Helper()
 	got := map[string]string{}
@@ -53,7 +53,7 @@ func (s *testStore) wantSegmentItems(t testing.TB, l *Segment, want map[string]s
 	}
 }
 
-// nextSegment crosses the next boundary and returns the slice that ends with it.
+// nextSegment advances the clock past the next boundary and returns the segment that ends there.
 func (s *testStore) nextSegment(t testing.TB) *Segment {
 	t.Helper()
 	s.time.advance(time.Second)
@@ -67,7 +67,7 @@ func (s *testStore) nextSegment(t testing.TB) *Segment {
 
 func TestSegmentContainsItsChanges(t *testing.T) {
 	s := open(t, vfs.NewMem())
-	must(t, s.SegmentLog().MaybeRotate()) // nobody wants slices yet
+	must(t, s.SegmentLog().MaybeRotate()) // a no-op before Start
 	s.overwrite(t, key("old", ""), "0")
 	from := s.clock.Latest()
 	s.overwrite(t, key("before", ""), "1")
@@ -84,7 +84,7 @@ func TestSegmentContainsItsChanges(t *testing.T) {
 	s.put(t, key("both", ""), s.write("own"))
 	s.merge(t, MergeRequest{Key: key("both", ""), State: s.foreign(t, "theirs"), SenderProcessID: 9})
 	third := s.nextSegment(t)
-	for range 2 { // at first from what notes hold, then from the snapshot
+	for range 2 { // first from the retained records, then from the snapshot
 		s.wantSegmentItems(t, first, map[string]string{"before": "1", "a": "1"})
 		s.wantSegmentItems(t, second, map[string]string{"a": "3", "b": "1"})
 		s.wantSegmentItems(t, third, map[string]string{"b": "2", "both": "own,theirs"})
@@ -110,7 +110,8 @@ func TestSegmentContainsItsChanges(t *testing.T) {
 	}
 }
 
-// TestSegmentKeepsRemovedItems: a copy that was kept for another node and handed over is in no snapshot.
+// TestSegmentKeepsRemovedItems checks that a segment includes a fallback copy that was handed off
+// and deleted, although no snapshot contains it.
 func TestSegmentKeepsRemovedItems(t *testing.T) {
 	for _, vague := range []bool{false, true} {
 		s := open(t, vfs.NewMem())
@@ -164,7 +165,8 @@ func TestSegmentEntryOverflow(t *testing.T) {
 	s.wantSegmentItems(t, s.nextSegment(t), want)
 }
 
-// TestSegmentsAfterCrash finds what had changed by the times of leaves, and looks at no others.
+// TestSegmentsAfterCrash checks that recovery finds changes through the leaves' modification times,
+// and scans only the changed leaves.
 func TestSegmentsAfterCrash(t *testing.T) {
 	fs := vfs.NewCrashableMem()
 	s := open(t, fs)
@@ -264,7 +266,8 @@ func TestSnapshotsAreOneCut(t *testing.T) {
 	}
 }
 
-// BenchmarkPutInSlices compares puts that are noted, and read again each second, with others.
+// BenchmarkPutInSlices compares puts with and without the segment log. Finished segments are read
+// back once per simulated second.
 func BenchmarkPutInSlices(b *testing.B) {
 	for _, kept := range []bool{false, true} {
 		b.Run(fmt.Sprintf("slices=%t", kept), func(b *testing.B) {

@@ -13,12 +13,12 @@ import (
 
 func TestSorter(t *testing.T) {
 	fs := vfs.NewMem()
-	must(t, fs.MkdirAll("/sort/left", 0o755)) // by a process that ended
+	must(t, fs.MkdirAll("/sort/left", 0o755)) // left by an earlier process
 	s, err := NewSorter(fs, "/sort")
 	must(t, err)
 	nothing := func([]byte) error { return errors.New("there is nothing") }
 	must(t, s.Each(t.Context(), nothing, nothing))
-	s.maxBytes = 10_000 // some files
+	s.maxBytes = 10_000 // force several run files
 	want := map[string][]string{}
 	rng := rand.New(rand.NewPCG(1, 2))
 	for i := range 2000 {

@@ -23,7 +23,7 @@ func setFree(mem *vfs.MemFS, free uint64) {
 
 func reserved(o *Options) { o.DiskReserve = testReserve }
 
-// openOnDisk opens a store on a disk with room.
+// openOnDisk opens a store with a disk reserve on a simulated disk that has 1 GiB free.
 func openOnDisk(t *testing.T, mem *vfs.MemFS) *testStore {
 	t.Helper()
 	setFree(mem, 1<<30)
@@ -49,12 +49,13 @@ func wantFull(t *testing.T, err error) {
 	}
 }
 
-// Below its reserve a store refuses what grows and nothing else, and goes on by itself.
+// When free space is below the reserve, the store rejects only writes that add data. It recovers
+// automatically once space is freed.
 func TestFullDisk(t *testing.T) {
 	ctx := context.Background()
 	mem := vfs.NewMem()
 	s := openOnDisk(t, mem)
-	s.engine.space.tick() // makes the ballast
+	s.engine.space.tick() // creates the ballast
 	a := key("a", "")
 	first := s.write("x")
 	s.put(t, a, first, node(9))
@@ -70,11 +71,11 @@ func TestFullDisk(t *testing.T) {
 	known := MergeRequest{Key: a, State: state, Sync: true}
 	errs := s.Merge(ctx, []MergeRequest{news, known})
 	wantFull(t, errs[0])
-	must(t, errs[1]) // is here already
+	must(t, errs[1]) // already stored
 	hinted := known
 	hinted.FallbackFor = node(8)
 	wantFull(t, s.Merge(ctx, []MergeRequest{hinted})[0])
-	if r := s.put(t, a, first, node(9)); !r.AlreadyApplied { // a retry learns that it is done
+	if r := s.put(t, a, first, node(9)); !r.AlreadyApplied { // retries are still recognized
 		t.Error("not recognized")
 	}
 	if got := s.Space(); got != (SpaceStats{Free: testReserve - 1, Reserve: testReserve, Full: true,
@@ -88,7 +89,7 @@ func TestFullDisk(t *testing.T) {
 	if stats := s.HintStore().Stats(); len(stats) != 1 || stats[0].Items != 1 {
 		t.Errorf("hints %+v", stats)
 	}
-	// Small things, and those that give room back.
+	// Small writes and operations that free space still succeed.
 	must(t, s.SetHLCBound(1<<60))
 	must(t, s.SetMeta("doc", []byte("text")))
 	must(t, s.HintStore().Add(ctx, a, node(7), 5))
@@ -100,7 +101,7 @@ func TestFullDisk(t *testing.T) {
 
 	setFree(mem, testReserve+testReserve/8-1)
 	s.engine.space.tick()
-	wantFull(t, s.tryPut(a, "y")) // not yet
+	wantFull(t, s.tryPut(a, "y")) // still below the resume threshold
 	setFree(mem, testReserve+testReserve/8)
 	s.engine.space.tick()
 	must(t, s.tryPut(key("new", ""), "y"))
@@ -108,7 +109,8 @@ func TestFullDisk(t *testing.T) {
 	wantValues(t, open(t, mem, reserved).get(t, key("new", "")), "y")
 }
 
-// When most of the reserve is gone records aren't rewritten for hints any more, but those that go may go.
+// When disk space is critical, records are no longer rewritten to update their hints, but can still
+// be deleted.
 func TestScarceDisk(t *testing.T) {
 	ctx := context.Background()
 	mem := vfs.NewMem()
@@ -138,11 +140,12 @@ func TestScarceDisk(t *testing.T) {
 	must(t, s.DropBucket(ctx, 7))
 }
 
-// A writer can't get past the reserve between two looks, and what only looks like it is looked at again.
+// A writer cannot consume the reserve between two polls. If the count of written bytes suggests
+// that it has, the store polls again before rejecting writes.
 func TestWriterCannotOutrunSpacePoll(t *testing.T) {
 	mem := vfs.NewMem()
 	s := openOnDisk(t, mem)
-	s.engine.space.tick() // makes the ballast
+	s.engine.space.tick() // creates the ballast
 	const value = 1 << 20
 	setFree(mem, testReserve+10*value+value/2)
 	s.engine.space.poll(0)
@@ -153,7 +156,7 @@ func TestWriterCannotOutrunSpacePoll(t *testing.T) {
 	for i := range 5 {
 		must(t, write(i))
 	}
-	// Nobody ticks. The disk is as full as it must be now; the last value would not fit beside the reserve.
+	// Reduce the free space without a tick, so that one more value would cut into the reserve.
 	setFree(mem, testReserve+value/2)
 	taken := 0
 	for i := range 20 {
@@ -167,7 +170,7 @@ func TestWriterCannotOutrunSpacePoll(t *testing.T) {
 	if taken > 5 {
 		t.Fatalf("%d values were taken between two looks", taken)
 	}
-	// With room, the count alone refuses nothing.
+	// If the disk has space, the count of written bytes alone rejects no write.
 	s2 := openOnDisk(t, vfs.NewMem())
 	for i := range 100 {
 		s2.engine.space.addWritten(100 << 20)
@@ -175,7 +178,7 @@ func TestWriterCannotOutrunSpacePoll(t *testing.T) {
 	}
 }
 
-// Where nobody tells how much room there is, or no longer, writes go on.
+// Writes are allowed while the amount of free space is unknown.
 func TestUnknownSpace(t *testing.T) {
 	mem := vfs.NewMem()
 	s := open(t, mem, reserved)
@@ -198,12 +201,13 @@ func TestUnknownSpace(t *testing.T) {
 	must(t, s.Err())
 }
 
-// quota is a disk that fills: once it is on, what takes room fails unless the ballast is gone.
+// quota simulates a full disk. While it is enabled, file creations and writes fail with ENOSPC
+// until the ballast is deleted.
 type quota struct {
 	vfs.FS
 	mem *vfs.MemFS
 	on  atomic.Bool
-	// after is how much room the ballast gives back, in operations.
+	// after is the number of operations that succeed once the ballast is deleted.
 	after atomic.Int64
 }
 
@@ -248,7 +252,7 @@ func TestBallastSavesAWrite(t *testing.T) {
 	wantValues(t, s.get(t, key("during", "")), "x")
 	must(t, s.Err())
 	q.on.Store(false)
-	setFree(q.mem, testReserve+testReserve/8) // not enough to make the ballast again and keep the reserve
+	setFree(q.mem, testReserve+testReserve/8) // too little to recreate the ballast and keep the reserve
 	s.engine.space.tick()
 	wantFull(t, s.tryPut(key("after", ""), "x"))
 	setFree(q.mem, 1<<30)
@@ -265,7 +269,8 @@ func TestBallastSavesAWrite(t *testing.T) {
 	})
 }
 
-// Without a ballast, and when it is not enough, a write that finds no room fails the store, as any failed write does.
+// If deleting the ballast frees no space or too little, ENOSPC fails the store like any other write
+// error.
 func TestNoFreeSpace(t *testing.T) {
 	for _, after := range []int64{0, 3} {
 		q := newQuota(after)
@@ -290,7 +295,7 @@ func TestNoFreeSpace(t *testing.T) {
 	}
 }
 
-// A crash on a full disk: the next start finds no room either, and opens all the same, off the ballast.
+// After a crash on a full disk, Open succeeds by deleting the ballast.
 func TestOpenOnFullDisk(t *testing.T) {
 	q := newQuota(1000)
 	s := open(t, q, reserved)
@@ -350,7 +355,8 @@ func TestFailedRecoveryFlushIsNotDataLoss(t *testing.T) {
 	}
 }
 
-// What an earlier run has left counts as ballast, and is made anew when there is room: it may be a copy without room.
+// A ballast file from an earlier run is accepted, but is recreated once there is space, because it
+// may be a sparse copy.
 func TestBallastOfAnotherRun(t *testing.T) {
 	mem := vfs.NewMem()
 	s := openOnDisk(t, mem)
@@ -375,7 +381,7 @@ func TestBallastOfAnotherRun(t *testing.T) {
 	}
 }
 
-// noPreallocate is a file system that can't set room aside.
+// noPreallocate is a file system that does not support preallocation.
 type noPreallocate struct{ vfs.FS }
 
 type noPreallocateFile struct{ vfs.File }
@@ -387,7 +393,7 @@ func (n noPreallocate) Create(name string, c vfs.DiskWriteCategory) (vfs.File, e
 	return noPreallocateFile{f}, err
 }
 
-// Without a ballast its room isn't held back.
+// If no ballast can be created, no space is reserved for one.
 func TestNoBallastWhereRoomCannotBeSetAside(t *testing.T) {
 	mem := vfs.NewMem()
 	setFree(mem, 1<<30)
@@ -401,7 +407,7 @@ func TestNoBallastWhereRoomCannotBeSetAside(t *testing.T) {
 	must(t, s.tryPut(key("a", ""), "x"))
 }
 
-// While the disk is scarce compactions wait, and don't hold up the close of the store.
+// Compactions wait while disk space is critical, but do not block Close.
 func TestCompactionsWaitForSpace(t *testing.T) {
 	for _, eased := range []bool{true, false} {
 		mem := vfs.NewMem()

@@ -9,13 +9,13 @@ func TestAutomaticReserve(t *testing.T) {
 	const mib, gib = 1 << 20, 1 << 30
 	for _, c := range []struct{ disk, memTable, want uint64 }{
 		{0, 64 * mib, 0},
-		{16 * mib, 64 * mib, 4 * mib},       // a quarter at most
-		{gib, 64 * mib, 256 * mib},          // all memtables, and a quarter
-		{gib, mib, 64 * mib},                // the least
-		{4 * gib, mib, 4 * gib / 20},        // a twentieth
-		{10 * gib, 64 * mib, 10 * gib / 20}, // more than the memtables
-		{1 << 44, 64 * mib, gib},            // the most
-		{1 << 44, gib, 5 * gib},             // but all memtables
+		{16 * mib, 64 * mib, 4 * mib},       // capped at a quarter of the disk
+		{gib, 64 * mib, 256 * mib},          // all memtables, capped at a quarter
+		{gib, mib, 64 * mib},                // the minimum
+		{4 * gib, mib, 4 * gib / 20},        // 5% of the disk
+		{10 * gib, 64 * mib, 10 * gib / 20}, // 5% exceeds the memtables
+		{1 << 44, 64 * mib, gib},            // the maximum
+		{1 << 44, gib, 5 * gib},             // the memtables override the maximum
 	} {
 		if got := automaticReserve(c.disk, c.memTable); got != c.want {
 			t.Errorf("disk of %d, memtable of %d: %d, want %d", c.disk, c.memTable, got, c.want)
@@ -37,11 +37,11 @@ func TestSpaceLevels(t *testing.T) {
 		{spaceOK, 200, false, spaceFull},
 		{spaceOK, 199, false, spaceCritical},
 		{spaceOK, 0, false, spaceCritical},
-		// What the ballast needs is not there for writes.
+		// The space needed to recreate the ballast is not available for writes.
 		{spaceOK, 900, true, spaceOK},
 		{spaceOK, 899, true, spaceFull},
 		{spaceOK, 199, true, spaceCritical},
-		// A full one waits for an eighth more than it needs to stay open.
+		// Hysteresis: a full store needs an extra eighth of the reserve to accept writes again.
 		{spaceFull, 800, false, spaceFull},
 		{spaceFull, 899, false, spaceFull},
 		{spaceFull, 900, false, spaceOK},
@@ -59,8 +59,8 @@ func TestSpaceLevels(t *testing.T) {
 	}
 }
 
-// To let the ballast go and to make it again must not by themselves open a store that was full, nor close one that was
-// open: it would change its mind for ever.
+// Deleting or recreating the ballast must not change whether the store accepts writes. Otherwise
+// the store would oscillate forever.
 func TestBallastDecidesNothing(t *testing.T) {
 	r := spaceThresholds{reserve: 800, ballast: 500}
 	for free := uint64(0); free < 3000; free++ {

@@ -45,7 +45,7 @@ func TestKeyRecreatedAfterClockRegression(t *testing.T) {
 			mustClose(t, s)
 
 			s = open(t, fs)
-			back := func(d time.Duration) { // a clock that knows no bound of earlier runs: the record alone must do
+			back := func(d time.Duration) { // no persisted HLC bound, so the record alone must suffice
 				s.time.ms.Store(start - d.Milliseconds())
 				clock := causal.NewClock(s.time.now, 500*time.Millisecond, 0)
 				clock.RaiseBound(causal.MaxHLC)
@@ -109,7 +109,7 @@ func TestTornLog(t *testing.T) {
 	}
 }
 
-// lastLog is the newest of the logs.
+// lastLog returns the path of the newest WAL file.
 func lastLog(t *testing.T, fs vfs.FS) string {
 	t.Helper()
 	dir := "/data/node/" + databaseDir

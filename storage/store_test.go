@@ -34,7 +34,7 @@ func TestOpenTwice(t *testing.T) {
 	}
 }
 
-// Another process finds the directory locked too: the test runs itself again and looks what it says.
+// The directory lock also excludes other processes. The test re-executes itself to check that.
 func TestOpenInAnotherProcess(t *testing.T) {
 	const variable = "STARLING_TEST_LOCKED_DIR"
 	if dir := os.Getenv(variable); dir != "" {
@@ -134,7 +134,8 @@ func (s *testStore) allOpErrors(ctx context.Context) []error {
 	}
 }
 
-// Work whose time is over is not begun, and waiting for a latch ends with the context.
+// Operations do not start if their context is done, and they stop waiting for a stripe lock when it
+// expires.
 func TestContext(t *testing.T) {
 	s := open(t, vfs.NewMem())
 	over, cancel := context.WithCancel(context.Background())

@@ -58,7 +58,7 @@ func TestLateTouchIsRejected(t *testing.T) {
 	early, late, closed := s.later(t, time.Second), s.later(t, time.Second), s.later(t, time.Second)
 	must(t, touchAt(early))
 	must(t, s.WatermarkStore().CloseTimestamp(t.Context(), closed))
-	must(t, touchAt(early)) // it is here already
+	must(t, touchAt(early)) // already applied
 	if err := touchAt(late); !errors.Is(err, ErrLateWrite) {
 		t.Errorf("a late touch: %v", err)
 	}

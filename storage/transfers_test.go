@@ -13,7 +13,7 @@ import (
 	"github.com/starling-db/starling/causal"
 )
 
-// half is the first or the second half of all tokens.
+// half returns a Transfer for the first or second half of the token space.
 func half(second bool, n int, origin uint64) Transfer {
 	if second {
 		return Transfer{First: 1 << 63, Last: math.MaxUint64, Group: n, OriginEpoch: origin}
@@ -21,7 +21,8 @@ func half(second bool, n int, origin uint64) Transfer {
 	return Transfer{Last: 1<<63 - 1, Group: n, OriginEpoch: origin}
 }
 
-// What is known of moves survives a crash, and completing one forgets how it came about, and of no other.
+// Transfer records survive a crash. Completing a transfer deletes its progress records, but not
+// those of other transfers.
 func TestTransfersAreDurable(t *testing.T) {
 	fs := vfs.NewCrashableMem()
 	s := open(t, fs)
@@ -36,7 +37,7 @@ func TestTransfersAreDurable(t *testing.T) {
 		}
 	}
 	c := half(true, 3, 4)
-	if err := s.TransferLog().MarkComplete(ctx, CompletedTransfer{c, 2}); err != nil { // nobody waits for what was pulled, but it is on disk before that
+	if err := s.TransferLog().MarkComplete(ctx, CompletedTransfer{c, 2}); err != nil { // also syncs the unsynced progress records
 		t.Fatal(err)
 	}
 	after := open(t, fs.CrashClone(vfs.CrashCloneCfg{}))
@@ -68,7 +69,7 @@ func TestTransfersAreDurable(t *testing.T) {
 	}
 }
 
-// What can't be read of a move counts for nothing, and what can't be a move is refused.
+// Corrupt transfer records are ignored, and invalid transfers are rejected.
 func TestInvalidTransfers(t *testing.T) {
 	s := open(t, vfs.NewMem())
 	ctx := context.Background()
@@ -144,7 +145,7 @@ func TestDropRange(t *testing.T) {
 		t.Errorf("hints %+v", hints)
 	}
 	found, err := s.MerkleTrees().Recount(ctx, LeafRange{Bucket: 7, Last: LeafCount - 1}, free)
-	if err != nil || found.CorrectedLeaves > 1 { // that of the damaged item, which nobody has set aside yet
+	if err != nil || found.CorrectedLeaves > 1 { // the leaf of the corrupt item, which is not yet quarantined
 		t.Errorf("leaves do not fit what is left: %+v, %v", found, err)
 	}
 	if got, err := s.Buckets(); err != nil || !slices.Equal(got, []uint64{7, 8}) {
@@ -152,7 +153,8 @@ func TestDropRange(t *testing.T) {
 	}
 }
 
-// A claim that denies what was purged elsewhere, and claims nothing itself, is told as one that claims nothing.
+// A replica that has a GC threshold but no low watermark reports zero watermarks, yet rejects
+// versions that may have been purged elsewhere.
 func TestClaimThatArrives(t *testing.T) {
 	s := open(t, vfs.NewMem())
 	ctx := context.Background()
@@ -168,7 +170,7 @@ func TestClaimThatArrives(t *testing.T) {
 	for _, c := range []struct {
 		floor causal.HLC
 		want  string
-	}{{8, ""}, {9, "old"}} { // only from those who have seen as much
+	}{{8, ""}, {9, "old"}} { // the sender's low watermark must reach the GC threshold
 		late := key(fmt.Sprint("late", c.floor), "s")
 		merge := MergeRequest{Key: late, State: old.WithWatermarksFrom(causal.State{Floor: c.floor}), Group: 3,
 			Sync: true}
@@ -183,7 +185,8 @@ func TestClaimThatArrives(t *testing.T) {
 	}
 }
 
-// A bucket is listed as long as there is an item of it, were it a damaged one, which its leaf does not count.
+// A bucket is listed as long as it has an item, even a quarantined one that its leaf does not
+// count.
 func TestBucketsWithDamagedItems(t *testing.T) {
 	s := open(t, vfs.NewMem())
 	ctx := context.Background()

@@ -15,7 +15,7 @@ import (
 	"github.com/starling-db/starling/causal"
 )
 
-// recountedLeaves are the leaves of all that is stored, counted anew.
+// recountedLeaves recomputes the Merkle leaves from the stored records.
 func (s *testStore) recountedLeaves(t testing.TB) map[leafID]Leaf {
 	t.Helper()
 	leaves := make(map[leafID]Leaf)
@@ -31,7 +31,7 @@ func (s *testStore) recountedLeaves(t testing.TB) map[leafID]Leaf {
 	return leaves
 }
 
-// storedLeaves are the leaves in memory.
+// storedLeaves returns the in-memory Merkle leaves.
 func (s *testStore) storedLeaves() map[leafID]Leaf {
 	leaves := make(map[leafID]Leaf)
 	for i := range s.engine.merkleLeaves.shards {
@@ -44,7 +44,8 @@ func (s *testStore) storedLeaves() map[leafID]Leaf {
 	return leaves
 }
 
-// checkTrees compares, while nobody writes, the leaves in memory, those on disk, and the items.
+// checkTrees checks that the Merkle leaves in memory and on disk match the items. No write may be
+// in flight.
 func (s *testStore) checkTrees(t testing.TB) {
 	t.Helper()
 	want := s.recountedLeaves(t)
@@ -62,7 +63,7 @@ func (s *testStore) checkTrees(t testing.TB) {
 	}
 }
 
-// sameLeaf is the key of another item in the leaf of key(p, "").
+// sameLeaf returns the key of the ith other item in the same leaf as key(p, "").
 func sameLeaf(p string, i int) Key {
 	k := key(p, "")
 	k.Token ^= uint64(i + 1)
@@ -70,7 +71,7 @@ func sameLeaf(p string, i int) Key {
 	return k
 }
 
-// Whatever happens to items, the leaves follow.
+// The Merkle leaves stay consistent with the items through every kind of change.
 func TestTreesFollowItems(t *testing.T) {
 	fs := vfs.NewCrashableMem()
 	s := open(t, fs)
@@ -80,7 +81,7 @@ func TestTreesFollowItems(t *testing.T) {
 	s.checkTrees(t)
 	w := s.write("two")
 	s.put(t, k, w, node(1))
-	s.put(t, k, w) // again
+	s.put(t, k, w) // a retry
 	s.overwrite(t, k, "three")
 	s.checkTrees(t)
 	var merges []MergeRequest
@@ -112,7 +113,8 @@ func TestTreesFollowItems(t *testing.T) {
 	s.checkTrees(t)
 }
 
-// After a power cut leaves and items are of one moment, and the store says that it was one.
+// After a power loss, the leaves are consistent with the items, and NeedsRecount reports the
+// unclean shutdown.
 func TestTreesAfterACrash(t *testing.T) { withAndWithoutIndex(t, testTreesAfterACrash) }
 
 func testTreesAfterACrash(t *testing.T, setUp, check func(*testStore, testing.TB)) {
@@ -144,7 +146,7 @@ func testTreesAfterACrash(t *testing.T, setUp, check func(*testStore, testing.TB
 
 func noDelay(int) error { return nil }
 
-// Recount finds what is wrong and mends it, while writers go on.
+// Recount finds and corrects incorrect leaves during concurrent writes.
 func TestRecount(t *testing.T) {
 	fs := vfs.NewMem()
 	s := open(t, fs)
@@ -152,7 +154,7 @@ func TestRecount(t *testing.T) {
 	for i := range 300 {
 		s.put(t, key(fmt.Sprint(i%40), fmt.Sprint(i)), s.write("v"))
 	}
-	// Three are wrong: one says too much, one has lost its items, one is of no item at all.
+	// Break three leaves: one overcounts, one is cleared, and one exists without any items.
 	wrong := []leafID{leafIDForItem(AppendKey(nil, key("1", ""))), leafIDForItem(AppendKey(nil, key("2", ""))),
 		{bucket: 7, leaf: 4711}}
 	s.engine.merkleLeaves.set(wrong[0], s.engine.merkleLeaves.get(wrong[0]).plus(Leaf{ItemHash([]byte("x"),
@@ -200,7 +202,7 @@ func TestRecount(t *testing.T) {
 	}
 }
 
-// What can't be decoded counts for nothing, and is said.
+// Corrupt leaves and items are left out of the tree and reported.
 func TestTreesDamaged(t *testing.T) {
 	fs := vfs.NewMem()
 	s := open(t, fs)
@@ -245,7 +247,8 @@ func TestLeafRange(t *testing.T) {
 	}
 }
 
-// Of two that count the same leaves at once each corrects what the other has left wrong, not what it saw before.
+// Concurrent recounts of the same leaves correct each leaf once, without applying stale
+// corrections.
 func TestRecountsDontMeet(t *testing.T) {
 	s := open(t, vfs.NewMem())
 	for i := range 100 {

@@ -11,7 +11,7 @@ import (
 	"github.com/starling-db/starling/causal"
 )
 
-// What a bucket takes is counted without reading all of it, and nobody else's items are among it.
+// Usage estimates a bucket's size without a full scan, and excludes other buckets.
 func TestUsage(t *testing.T) {
 	s := open(t, vfs.NewMem())
 	const items, small, large = 3000, 100, 1000
@@ -34,7 +34,7 @@ func TestUsage(t *testing.T) {
 	}
 }
 
-// The space of a bucket that was dropped comes back though nobody writes any more.
+// The space of a dropped bucket is reclaimed even without further writes.
 func TestDropGivesSpaceBack(t *testing.T) {
 	mem := vfs.NewMem()
 	s := open(t, mem, eager)

@@ -46,14 +46,14 @@ func populatedStore(b *testing.B, apart bool, written *vfs.DiskWriteStatsCollect
 	return s
 }
 
-// noise has bytes that can't be compressed.
+// noise holds incompressible bytes.
 var noise = func() []byte {
 	b := make([]byte, 4<<20)
 	_, _ = io.ReadFull(seeded(1), b)
 	return b
 }()
 
-// update gives an item another value. It makes little work of its own, for processor time is measured.
+// update overwrites item i. It has little overhead, because the benchmarks measure CPU time.
 func (s *testStore) update(b *testing.B, i int) {
 	h, err := s.clock.Now()
 	must(b, err)

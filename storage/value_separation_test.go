@@ -21,19 +21,19 @@ import (
 	"github.com/starling-db/starling/test/long"
 )
 
-// eager has blob files rewritten as soon as they have some garbage.
+// eager configures blob files to be rewritten as soon as they contain 1% garbage.
 func eager(o *Options) {
 	o.EnsureDefaults()
 	o.valueSeparation.RewriteMinimumAge, o.valueSeparation.TargetGarbageRatio = time.Nanosecond, .01
 }
 
-// lazy has none rewritten.
+// lazy disables blob file rewrites.
 func lazy(o *Options) {
 	o.EnsureDefaults()
 	o.valueSeparation.TargetGarbageRatio = 1
 }
 
-// compact flushes, and has everything compacted into one level.
+// compact flushes the memtables and compacts all data into one level.
 func (s *testStore) compact(t testing.TB) {
 	t.Helper()
 	must(t, s.engine.db.Flush())
@@ -106,7 +106,7 @@ func TestRewriteOfADamagedBlob(t *testing.T) {
 	}
 }
 
-// A rewrite that fails while the disk is sound is tried again, but not at once.
+// A rewrite that fails on a healthy disk is retried after a pause.
 func TestRewritesPause(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s, h := &valueSeparation{policy: defaultValueSeparation}, newHealth(slog.New(slog.DiscardHandler))
@@ -127,7 +127,7 @@ func TestRewritesPause(t *testing.T) {
 	})
 }
 
-// A compaction that writes values anew, together, and comes upon damage does the same.
+// A compaction that encounters corruption while consolidating blob files fails the store.
 func TestCompactionOfADamagedBlob(t *testing.T) {
 	const items = 40
 	mem := vfs.NewCrashableMem()
@@ -140,7 +140,7 @@ func TestCompactionOfADamagedBlob(t *testing.T) {
 	ctx, cancel := context.WithCancel(t.Context())
 	go func() {
 		<-s.Failed()
-		cancel() // Pebble would begin it anew, and no compaction begins any more
+		cancel() // Compact would wait for a retry, which a failed store never schedules
 	}()
 	if err := s.engine.db.Compact(ctx, []byte{0}, []byte{255}, false); err == nil {
 		t.Error("the damage is not seen")
@@ -150,7 +150,8 @@ func TestCompactionOfADamagedBlob(t *testing.T) {
 	}
 }
 
-// crashes takes what a power cut leaves, at each change of a file while it is on.
+// crashes is an errorfs.Injector that, while enabled, takes a crash image before every write
+// operation.
 type crashes struct {
 	on   atomic.Bool
 	mem  *vfs.MemFS
@@ -256,7 +257,7 @@ func TestValueSeparationOracle(t *testing.T) {
 	t.Logf("%d rewrites", rewrites)
 }
 
-// What flushes and compactions write is counted with values that lie apart, and once.
+// The flush and compaction metrics count the bytes of blob files exactly once.
 func TestBlobWritesAreCounted(t *testing.T) {
 	mem := vfs.NewMem()
 	s := open(t, mem, lazy)
@@ -269,7 +270,7 @@ func TestBlobWritesAreCounted(t *testing.T) {
 	}
 }
 
-// diskUsage is what the tables and blob files of a store take on its disk.
+// diskUsage returns the total size of the store's SSTables and blob files.
 func diskUsage(t testing.TB, fs vfs.FS) (size uint64) {
 	t.Helper()
 	dir := "/data/node/" + databaseDir
@@ -297,7 +298,7 @@ func TestObsoleteValuesAreReclaimed(t *testing.T) {
 		do   func(t *testing.T, s *testStore)
 	}{
 		"replaced": {left: items, do: func(t *testing.T, s *testStore) {
-			for round := range 8 { // each of them some, so that no file is without a value that lives
+			for round := range 8 { // each round overwrites a subset, so that files keep some live values
 				all(t, s, func(k Key, i int) {
 					if (i*31+round)%4 == 0 {
 						s.merge(t, MergeRequest{Key: k, Policy: causal.LastWriteWins,
@@ -332,11 +333,11 @@ func TestObsoleteValuesAreReclaimed(t *testing.T) {
 				eager(o)
 				o.valueSeparation.TargetGarbageRatio = defaultValueSeparation.TargetGarbageRatio
 			})
-			most := uint64(c.left*(defaultValueSeparation.MinimumSize+100)*3/2 + 16<<10) // a table has some kilobytes of its own
+			most := uint64(c.left*(defaultValueSeparation.MinimumSize+100)*3/2 + 16<<10) // allow for SSTable overhead
 			eventually(t, "the room comes back", func() bool { return diskUsage(t, mem) <= most })
 			eventually(t, "metrics say so", func() bool {
 				m, size := s.Metrics(), diskUsage(t, mem)
-				return m.DiskBytes-m.LogBytes >= size && m.DiskBytes-m.LogBytes < size+64<<10 // of MANIFEST and options
+				return m.DiskBytes-m.LogBytes >= size && m.DiskBytes-m.LogBytes < size+64<<10 // allow for the MANIFEST and OPTIONS files
 			})
 			t.Logf("%d bytes after them, of %d", diskUsage(t, mem), most)
 		})

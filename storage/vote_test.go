@@ -18,7 +18,7 @@ import (
 	"github.com/starling-db/starling/internal/register"
 )
 
-// openLinear opens a store that takes items of linear buckets.
+// openLinear opens a store whose directory format supports linearizable buckets.
 func openLinear(t testing.TB, fs vfs.FS, change ...func(*Options)) *testStore {
 	t.Helper()
 	s := open(t, fs, change...)
@@ -26,12 +26,12 @@ func openLinear(t testing.TB, fs vfs.FS, change ...func(*Options)) *testStore {
 	return s
 }
 
-// ballot is one that is drawn ms after the start of the test.
+// ballot returns a ballot issued ms milliseconds after the fake clock's start time.
 func ballot(ms int64, actor uint64) causal.Ballot {
 	return causal.Ballot{Number: uint64(causal.NewHLC(start+ms, 0)), Actor: actor}
 }
 
-// proposed is a state at a ballot, with a dot of its own for each value.
+// proposed returns the state that proposes value at ballot b. Different values get different dots.
 func proposed(b causal.Ballot, value string) causal.State {
 	dot := causal.Dot{Actor: causal.Actor(len(value) + 1), HLC: causal.HLC(b.Number)}
 	for _, c := range []byte(value) {
@@ -69,13 +69,13 @@ func (s *testStore) accept(t testing.TB, k Key, b causal.Ballot, value string) b
 		Value: proposed(b, value)}).Granted
 }
 
-// mergeBallot is what repair does.
+// mergeBallot merges a value at ballot b without a Paxos round, as repair does.
 func (s *testStore) mergeBallot(t testing.TB, k Key, b causal.Ballot, value string) {
 	t.Helper()
 	s.merge(t, MergeRequest{Key: k, Policy: causal.Linear, Group: 3, State: proposed(b, value)})
 }
 
-// wantRegister checks what the store says of an item.
+// wantRegister checks the acceptor state of k. late is the expected StoredWithoutVote.
 func (s *testStore) wantRegister(t testing.TB, k Key, promised, accepted causal.Ballot, late bool, value string) {
 	t.Helper()
 	a := s.look(t, k)
@@ -86,7 +86,8 @@ func (s *testStore) wantRegister(t testing.TB, k Key, promised, accepted causal.
 	}
 }
 
-// storedPromises is how many promises there are on disk, and whether the counts in memory say the same.
+// storedPromises returns the number of promises on disk, and fails if the in-memory counts
+// disagree.
 func (s *testStore) storedPromises(t testing.TB) (n int) {
 	t.Helper()
 	must(t, s.engine.forEachRecord([]byte{promisePrefix}, []byte{promisePrefix + 1},
@@ -114,7 +115,7 @@ func TestVotesSurvive(t *testing.T) {
 		!s.prepare(t, written, ballot(6, 1)) {
 		t.Fatal("refused")
 	}
-	s.mergeBallot(t, learned, ballot(4, 1), "y") // without a sync: to tell it takes one
+	s.mergeBallot(t, learned, ballot(4, 1), "y") // unsynced; the query below must sync before it replies
 	s.look(t, learned)
 	before := s.LogPosition().Acknowledged()
 	check := func(t *testing.T, s *testStore) {
@@ -142,11 +143,11 @@ func TestVotesSurvive(t *testing.T) {
 	}
 }
 
-// Each answer alone is on the disk when it may be told.
+// The state behind each kind of acceptor reply is durable before the reply can be sent.
 func TestAnswerIsDurable(t *testing.T) {
 	k, b := key("a", ""), ballot(5, 1)
 	for name, c := range map[string]struct {
-		merged bool // before, and not synced
+		merged bool // first merge the value without syncing
 		kind   register.Kind
 		want   register.Register[causal.State]
 	}{
@@ -181,7 +182,7 @@ func TestAnswerIsDurable(t *testing.T) {
 	}
 }
 
-// A promise makes no item: no record, no leaf, nothing for scans.
+// A promise does not create an item: it adds no record, leaf entry or scan result.
 func TestPromiseIsNoItem(t *testing.T) {
 	s := openLinear(t, vfs.NewMem())
 	k := key("a", "")
@@ -195,7 +196,7 @@ func TestPromiseIsNoItem(t *testing.T) {
 	if b, err := s.engine.read(AppendKey(nil, k)); b != nil || err != nil {
 		t.Errorf("there is a record: %x, %v", b, err)
 	}
-	// The usual write needs none.
+	// A normal write needs no separate promise record.
 	if !s.accept(t, k, ballot(5, 1), "x") || !s.accept(t, k, ballot(5, 1).Next(), "y") || s.storedPromises(t) != 0 {
 		t.Error("a promise is stored beside the version that makes it")
 	}
@@ -214,7 +215,8 @@ func TestMergeBelowAPromise(t *testing.T) {
 	asked, overtaken := key("asked", ""), key("overtaken", "")
 	s.prepare(t, asked, ballot(5, 1))
 	s.mergeBallot(t, asked, ballot(4, 1), "x")
-	// The promise that a record makes by itself outlives it, too: (3, 2) lies between (3, 1) and the ballot behind it.
+	// A record's implicit promise also outlives the record: (3, 2) lies between (3, 1) and its Next
+	// ballot.
 	s.accept(t, overtaken, ballot(3, 1), "x")
 	s.mergeBallot(t, overtaken, ballot(3, 2), "y")
 	for range 2 {
@@ -229,7 +231,7 @@ func TestMergeBelowAPromise(t *testing.T) {
 		mustClose(t, s)
 		s = open(t, fs)
 	}
-	// An older one changes nothing, one above the promise is a vote.
+	// An older ballot changes nothing. A ballot above the promise counts as a vote.
 	s.mergeBallot(t, asked, ballot(3, 1), "old")
 	s.wantRegister(t, asked, ballot(5, 1), ballot(4, 1), true, "x")
 	s.mergeBallot(t, asked, ballot(6, 1), "z")
@@ -239,7 +241,8 @@ func TestMergeBelowAPromise(t *testing.T) {
 	}
 }
 
-// Two owners that have the same version are alike to repair, whatever they have promised and voted for.
+// Anti-entropy treats owners with the same version as equal, regardless of their promises and
+// votes.
 func TestVotesAreNotCompared(t *testing.T) {
 	a, b := openLinear(t, vfs.NewMem()), openLinear(t, vfs.NewMem())
 	k := key("a", "")
@@ -259,7 +262,8 @@ func TestVotesAreNotCompared(t *testing.T) {
 	}
 }
 
-// No ballot is taken up to what the node has attested. So promises up to there say nothing, and go.
+// Ballots at or below the closed timestamp are rejected, so promises in that range are redundant
+// and are purged.
 func TestClosedTimestampEndsPromises(t *testing.T) {
 	fs := vfs.NewMem()
 	s := openLinear(t, fs)
@@ -281,13 +285,13 @@ func TestClosedTimestampEndsPromises(t *testing.T) {
 		t.Error("a ballot was taken that the node has attested not to take")
 	}
 	s.mergeBallot(t, low, ballot(6, 1), "x")
-	attested := causal.Ballot{Number: ballot(7, 0).Number + 1} // a coordinator whose clock is behind hears of it
+	attested := causal.Ballot{Number: ballot(7, 0).Number + 1} // reported so that a coordinator with a slow clock can catch up
 	s.wantRegister(t, low, attested, ballot(6, 1), true, "x")
 	s.wantRegister(t, high, ballot(9, 1), causal.Ballot{}, false, "")
 	if !s.accept(t, low, ballot(8, 1), "y") {
 		t.Error("a ballot behind that was refused")
 	}
-	// Purge levels and the archive count like what was attested.
+	// The GC threshold and the archive's cutoff have the same effect as the closed timestamp.
 	level := causal.HLC(ballot(20, 0).Number)
 	s.setWatermarks(t, high, level, level, false)
 	if s.prepare(t, high, ballot(20, 0)) || !s.prepare(t, high, ballot(21, 0)) {
@@ -302,7 +306,7 @@ func TestPurgedRecordKeepsItsPromise(t *testing.T) {
 	k := key("a", "")
 	deleted := proposed(ballot(1, 1), "")
 	deleted.Versions[0].Tombstone, deleted.Versions[0].Value = true, nil
-	accepted := ballot(time.Hour.Milliseconds()*2, 1) // it was unfinished for long
+	accepted := ballot(time.Hour.Milliseconds()*2, 1) // accepted long after it was first proposed
 	deleted.Versions[0].Paxos = &causal.PaxosMeta{Ballot: accepted}
 	if !s.vote(t, k, register.Message[causal.State]{Kind: register.Accept, Ballot: accepted, Value: deleted}).Granted {
 		t.Fatal("refused")
@@ -323,7 +327,7 @@ func TestPurgedRecordKeepsItsPromise(t *testing.T) {
 	}
 }
 
-// What a node attests counts when it is on disk. Until then promises up to there stay.
+// Promises below a closed timestamp are kept until that timestamp is durable.
 func TestPromisesOutliveAnAttestThatFails(t *testing.T) {
 	fs := vfs.NewCrashableMem()
 	s := openLinear(t, fs)
@@ -344,7 +348,8 @@ func TestPromisesOutliveAnAttestThatFails(t *testing.T) {
 	})
 }
 
-// A record with a late version is as sound as any: copies, comparisons, hints and all that looks for damage take it.
+// A record that was stored without a vote is not corrupt: backups, anti-entropy, hints and
+// corruption checks all treat it as a normal record.
 func TestLateIsHealthy(t *testing.T) {
 	s := openLinear(t, vfs.NewMem())
 	ctx := context.Background()
@@ -387,11 +392,12 @@ func TestLateIsHealthy(t *testing.T) {
 	s.checkTrees(t)
 }
 
-// The archive gets each change from the process that has coordinated it. A node that asks itself names no process.
+// The segment log attributes each accepted proposal to its coordinator's process. A SenderProcessID
+// of zero means the local process.
 func TestVotesAreArchived(t *testing.T) {
 	s := openLinear(t, vfs.NewMem())
 	must(t, s.SegmentLog().Start(context.Background(), s.clock.Latest()))
-	s.nextSegment(t) // which shows all that is new, from all nodes
+	s.nextSegment(t) // skip the first segment, which includes changes from all nodes
 	for name, from := range map[string]uint64{"own": 0, "theirs": 9} {
 		b := causal.Ballot{Number: uint64(s.clock.Peek()), Actor: 1}
 		_, c, err := s.Acceptor().StartVote(context.Background(),
@@ -420,7 +426,7 @@ func TestProposalsAreArchived(t *testing.T) {
 		s.nextSegment(t)
 		b := causal.Ballot{Number: uint64(s.clock.Peek()), Actor: 1}
 		s.nextSegment(t)
-		s.overwrite(t, key("other", ""), "y") // with one note too many
+		s.overwrite(t, key("other", ""), "y") // overflows the entry limit if that is zero
 		s.vote(t, key("late", ""), register.Message[causal.State]{Kind: register.Accept, Ballot: b,
 			Value: proposed(b, "x")})
 		s.SegmentLog().RecordState(key("elsewhere", ""), proposed(b, "z"))
@@ -432,7 +438,7 @@ func TestProposalsAreArchived(t *testing.T) {
 	}
 }
 
-// Of coordinators that ask at once, the one with the highest ballot has the last word.
+// Among concurrent coordinators, the one with the highest ballot wins.
 func TestVotesAtOnce(t *testing.T) {
 	s := openLinear(t, vfs.NewMem())
 	k := key("a", "")
@@ -551,7 +557,7 @@ func TestRebuildingHasNoVote(t *testing.T) {
 // could be below one of them.
 func TestRebuiltKeepsForgottenPromises(t *testing.T) {
 	fs, k := vfs.NewMem(), key("a", "")
-	s := open(t, fs) // it does not even know that there are linear buckets
+	s := open(t, fs) // the store has not seen a linearizable bucket yet
 	s.setWatermarks(t, k, 0, 0, true)
 	s.later(t, 10*time.Second)
 	s.setWatermarks(t, k, 1, 0, false)
@@ -567,7 +573,7 @@ func TestRebuiltKeepsForgottenPromises(t *testing.T) {
 	}
 }
 
-// A promise that can't be read gives way to one that is at least as high.
+// A corrupt promise is replaced by one that is at least as high.
 func TestCorruptPromise(t *testing.T) {
 	for name, look := range map[string]func(t *testing.T, s *testStore, k Key){
 		"by a vote":  func(t *testing.T, s *testStore, k Key) { s.prepare(t, k, ballot(4, 1)) },
@@ -597,7 +603,7 @@ func TestCorruptPromise(t *testing.T) {
 	}
 }
 
-// What no coordinator sends is refused with nothing done.
+// Invalid requests are rejected and leave the register unchanged.
 func TestVoteRefusesNonsense(t *testing.T) {
 	s := openLinear(t, vfs.NewMem())
 	ctx := context.Background()
@@ -640,7 +646,8 @@ func identityText(t *testing.T, fs vfs.FS) []byte {
 	return b
 }
 
-// A directory stays as older versions know it until an item of a linear bucket comes. From then on they refuse it.
+// The directory format stays compatible with older releases until the first write to a linearizable
+// bucket. From then on, they refuse to open it.
 func TestLinearFormat(t *testing.T) {
 	for name, first := range map[string]func(*testStore) error{
 		"a vote": func(s *testStore) error {
@@ -677,7 +684,8 @@ func TestLinearFormat(t *testing.T) {
 	}
 }
 
-// A store answers as the pure register does, whatever comes in which order, and whenever it is opened anew.
+// The store behaves like the in-memory register.Register under random operations, restarts and
+// crashes.
 func TestStoreIsARegister(t *testing.T) {
 	worlds := uint64(60)
 	if testing.Short() {
@@ -709,7 +717,7 @@ func runRegisterModel(t *testing.T, seed uint64) {
 		r, k := &registers[i], keys[i]
 		b := causal.Ballot{Number: attested + uint64(rng.IntN(12)), Actor: 1 + rng.Uint64N(3)}
 		if rng.IntN(3) == 0 && !r.Promised.IsZero() {
-			b = r.Promised // as the coordinator does that holds it
+			b = r.Promised // act as the coordinator that holds the promise
 		}
 		if b.Number == 0 {
 			b.Number = 1
@@ -735,7 +743,7 @@ func runRegisterModel(t *testing.T, seed uint64) {
 		case p < 93:
 			mustClose(t, s)
 			s = open(t, fs)
-		case p < 96: // what is told is on the disk
+		case p < 96: // any state that was reported must survive a crash
 			for i, k := range keys {
 				same(step, "before a crash", i, s.look(t, k),
 					register.Answer[causal.State]{Granted: true, Register: registers[i]})
@@ -752,8 +760,7 @@ func runRegisterModel(t *testing.T, seed uint64) {
 	mustClose(t, s)
 }
 
-// A version that this node has not voted for is reported as late, whether it is cached or has been
-// evicted.
+// Reads flag a version that was stored without a vote, whether it is cached or has been evicted.
 func TestLateIsReported(t *testing.T) {
 	s, k := openLinear(t, vfs.NewMem()), key("p", "")
 	want := func(late bool) {

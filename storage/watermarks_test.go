@@ -14,7 +14,7 @@ import (
 
 const testBits = 4 // 16 partitions
 
-// setWatermarks sets what is claimed of the partition of a key, for buckets with three replicas.
+// setWatermarks sets the watermarks of k's partition for buckets with N=3.
 func (s *testStore) setWatermarks(t testing.TB, k Key, floor, level causal.HLC, rebuilding bool) Watermarks {
 	t.Helper()
 	c := Watermarks{Group: 3, Partition: int(k.Token >> (64 - testBits)), LowWatermark: floor, GCThreshold: level,
@@ -23,7 +23,7 @@ func (s *testStore) setWatermarks(t testing.TB, k Key, floor, level causal.HLC, 
 	return c
 }
 
-// later lets time pass and returns a reading.
+// later advances the clock by d and returns a new timestamp.
 func (s *testStore) later(t testing.TB, d time.Duration) causal.HLC {
 	t.Helper()
 	s.time.advance(d)
@@ -65,7 +65,8 @@ func TestWatermarksSurviveRestart(t *testing.T) {
 	}
 }
 
-// A claim that can't be read is not one that was never made: what it denied is not known any more.
+// Corrupt watermarks are not treated as absent. The GC threshold is unknown, so the replica must be
+// rebuilt.
 func TestCorruptWatermarks(t *testing.T) {
 	fs := vfs.NewMem()
 	s := open(t, fs)
@@ -80,7 +81,8 @@ func TestCorruptWatermarks(t *testing.T) {
 	}
 }
 
-// What may be purged here is not taken from who doesn't know of that, and is from who does: then it was lost here.
+// A version below the GC threshold may have been purged, so it is accepted only from a sender whose
+// low watermark has reached the threshold. In that case, this replica must have lost the version.
 func TestPurgeLevelDenies(t *testing.T) {
 	s := open(t, vfs.NewMem())
 	k := key("a", "")
@@ -98,7 +100,7 @@ func TestPurgeLevelDenies(t *testing.T) {
 		t.Fatalf("an item keeps claims of its own: %+v", got)
 	}
 	s.checkTrees(t)
-	// An owner that is rebuilding is told of what it has and others have purged.
+	// A rebuilding owner drops versions that other replicas report as purged.
 	s.setWatermarks(t, k, 0, level, true)
 	s.merge(t, MergeRequest{Key: k, State: causal.State{Floor: level, PurgeLevel: level}, Group: 3, Sync: true})
 	if items, _, err := s.Range(context.Background(), RangeRequest{Bucket: 7}); err != nil || len(items) != 0 {
@@ -119,7 +121,7 @@ func TestClosedTimestampRejectsNewWrites(t *testing.T) {
 	at := s.later(t, time.Second)
 	must(t, s.WatermarkStore().CloseTimestamp(context.Background(), at))
 	for range 2 {
-		s.merge(t, fresh(held)) // once more: it is here
+		s.merge(t, fresh(held)) // a duplicate of a stored write is accepted
 		err := s.Merge(context.Background(), []MergeRequest{fresh(late)})[0]
 		if below, ok := errors.AsType[*LateWriteError](err); !ok || below.Cutoff != at ||
 			!errors.Is(err, ErrLateWrite) {
@@ -231,7 +233,7 @@ func TestPurge(t *testing.T) {
 	must(t, err)
 	s.checkTrees(t)
 	mustClose(t, s)
-	s = open(t, fs) // where everything is looked at once
+	s = open(t, fs) // the first pass after a restart scans all leaves
 	s.time.advance(2 * time.Hour)
 	if got := s.purge(t); got.Items != 1 || got.RemovedItems != 1 {
 		t.Fatalf("got %+v", got)
@@ -242,7 +244,7 @@ func TestPurge(t *testing.T) {
 	s.checkTrees(t)
 }
 
-// A tombstone that this owner has purged and another has not yet is not taken back.
+// A purged tombstone is not imported again from an owner that has not purged it yet.
 func TestPurgedTombstoneIsNotReimported(t *testing.T) {
 	s := open(t, vfs.NewMem())
 	k := key("a", "")

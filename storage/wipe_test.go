@@ -10,7 +10,8 @@ import (
 	"github.com/cockroachdb/pebble/v2/vfs/errorfs"
 )
 
-// filledDirectory is a closed one with an item, an identity of a cluster, and a file of somebody else.
+// filledDirectory creates a closed data directory with an item, a cluster binding and an unrelated
+// file, and returns its node ID.
 func filledDirectory(t *testing.T, fs vfs.FS) NodeID {
 	t.Helper()
 	s := open(t, fs)
@@ -26,7 +27,8 @@ func filledDirectory(t *testing.T, fs vfs.FS) NodeID {
 	return id
 }
 
-// A crash at any step leaves the whole data of the old node, or an empty directory for a new one.
+// A crash at any step of Wipe leaves either all of the old node's data or an empty store for a new
+// node.
 func TestEmptyCrashes(t *testing.T) {
 	mem := vfs.NewCrashableMem()
 	id := filledDirectory(t, mem)
@@ -71,7 +73,7 @@ func TestEmptyCrashes(t *testing.T) {
 	}
 }
 
-// What does not belong to the node that is meant, or is in use, stays as it is.
+// Wipe does not modify a directory that belongs to another node or is in use.
 func TestEmptyRefuses(t *testing.T) {
 	fs := vfs.NewMem()
 	id := filledDirectory(t, fs)
@@ -88,7 +90,7 @@ func TestEmptyRefuses(t *testing.T) {
 		t.Error("a directory that is not there was emptied")
 	}
 
-	// A crash in the midst of the renaming: nothing was deleted yet.
+	// Simulate a crash during the rename, before anything was deleted.
 	must(t, vfs.LinkOrCopy(fs, "/data/node/"+identityFile, "/data/node/"+wipeMarkerFile))
 	s = open(t, fs)
 	wantValues(t, s.get(t, key("cart", "1")), "book")

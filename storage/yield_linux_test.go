@@ -10,7 +10,8 @@ import (
 	"github.com/cockroachdb/pebble/v2/vfs"
 )
 
-// If a later Pebble hides the descriptors of its files, nothing fails but this test: nodes only get slower.
+// If a future Pebble version hides its file descriptors, nodes silently get slower. Only this test
+// detects that.
 func TestRealFilesYield(t *testing.T) {
 	fs, first, second := yielding(vfs.Default), filepath.Join(t.TempDir(), "1.log"), filepath.Join(t.TempDir(), "2.log")
 	opened := func(f vfs.File, err error) vfs.File {
