@@ -17,7 +17,7 @@ import (
 
 func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
 
-// startNodes starts the store without features in this process.
+// startNodes starts the baseline store's nodes in this process.
 func startNodes(t *testing.T) (addrs []string) {
 	t.Helper()
 	addrs, err := spawn.FreeAddrs(nodes)
@@ -67,13 +67,13 @@ func TestLoad(t *testing.T) {
 			}
 		}
 	}
-	// Items that nobody has stored are missed.
+	// Reads of items that were never written fail the run.
 	if _, err := runFloor(t.Context(), "load", "floor", "--addrs", addrs, "--workload", "c", "--duration", "50ms"); err == nil {
 		t.Error("reads of nothing succeed")
 	}
 }
 
-// TestReadsSeeWrites: whichever nodes are asked, a read that follows a write has what it wrote.
+// TestReadsSeeWrites checks that a read returns the preceding write, whichever nodes serve them.
 func TestReadsSeeWrites(t *testing.T) {
 	addrs := startNodes(t)
 	for _, direct := range []bool{false, true} {

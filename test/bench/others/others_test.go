@@ -19,7 +19,7 @@ import (
 
 func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
 
-// items is what a stand-in for a database holds.
+// items holds the data of a fake database server.
 type items struct {
 	sync.Map
 }
@@ -30,7 +30,7 @@ func (s *items) get(key string) string {
 	return text
 }
 
-// listen has each connection served until its end.
+// listen starts a loopback server that calls serve for each connection, and returns its address.
 func listen(t *testing.T, serve func(*bufio.Reader, io.Writer)) (addr string) {
 	t.Helper()
 	l, err := net.Listen("tcp", "127.0.0.1:0")
@@ -57,7 +57,7 @@ func listen(t *testing.T, serve func(*bufio.Reader, io.Writer)) (addr string) {
 	return l.Addr().String()
 }
 
-// redis understands what we say to Redis.
+// redis starts a fake Redis server that supports the commands used by this package.
 func redis(t *testing.T) []string {
 	stored := new(items)
 	return []string{listen(t, func(r *bufio.Reader, w io.Writer) {
@@ -90,7 +90,7 @@ func redis(t *testing.T) []string {
 	})}
 }
 
-// nats understands what we say to NATS.
+// nats starts a fake NATS server that supports the requests used by this package.
 func nats(t *testing.T) []string {
 	stored := new(items)
 	return []string{listen(t, func(r *bufio.Reader, w io.Writer) {
@@ -118,7 +118,7 @@ func nats(t *testing.T) []string {
 	})}
 }
 
-// etcd understands what we say to etcd.
+// etcd starts a fake etcd server that supports the methods used by this package.
 func etcd(t *testing.T) []string {
 	stored := new(items)
 	method := func(name string, answer func(request []byte) []byte) grpc.MethodDesc {
@@ -129,7 +129,7 @@ func etcd(t *testing.T) []string {
 		}}
 	}
 	bytesField := func(number protowire.Number, value []byte) []byte {
-		return protowire.AppendBytes(protowire.AppendTag([]byte{0x18, 1}, number, protowire.BytesType), value) // behind a field 3
+		return protowire.AppendBytes(protowire.AppendTag([]byte{0x18, 1}, number, protowire.BytesType), value) // preceded by a field 3 that the parser must skip
 	}
 	l, err := net.Listen("tcp", "127.0.0.1:0")
 	if err != nil {
@@ -144,7 +144,7 @@ func etcd(t *testing.T) []string {
 		method("Txn", func(r []byte) []byte {
 			compare, put := field(r, 1), field(field(r, 2), 2)
 			if stored.get(string(field(compare, 3))) == "" {
-				return []byte{10, 0} // a header, and false
+				return []byte{10, 0} // an empty header; succeeded is false
 			}
 			stored.Store(string(field(put, 1)), string(field(put, 2)))
 			return []byte{10, 2, 8, 1, 16, 1}

@@ -35,8 +35,8 @@ func newDataset(rows, valueBytes int) (dataset, error) {
 // batch holds keys and their values. The bytes are read-only.
 type batch struct{ keys, values [][]byte }
 
-// batch returns the writes numbered from from up to to. Keys repeat after d.rows writes, with
-// different values.
+// batch returns the writes numbered [from, to). Keys repeat after d.rows writes, with different
+// values.
 func (d dataset) batch(from, to int) batch {
 	b := batch{make([][]byte, 0, to-from), make([][]byte, 0, to-from)}
 	for i := from; i < to; i++ {
@@ -54,8 +54,7 @@ func (d dataset) rowBytes() int {
 // batchFunc processes a batch. Workers are numbered from 0, and each makes one call at a time.
 type batchFunc func(ctx context.Context, worker int, b batch) error
 
-// eachBatch calls do concurrently for the writes numbered from from up to to. It stops at the first
-// error.
+// eachBatch calls do concurrently for the writes numbered [from, to). It stops at the first error.
 func (d dataset) eachBatch(ctx context.Context, from, to int, do batchFunc) error {
 	var claimed atomic.Int64
 	group, ctx := errgroup.WithContext(ctx)

@@ -13,7 +13,7 @@ import (
 )
 
 func TestMain(m *testing.M) {
-	// The thread that starts processes lasts as long as this one.
+	// The goroutine that spawns child processes runs until the test binary exits.
 	goleak.VerifyTestMain(m, goleak.IgnoreAnyFunction("github.com/starling-db/starling/internal/spawn.startLoop"))
 }
 
@@ -60,7 +60,7 @@ func TestExitCodes(t *testing.T) {
 	}
 }
 
-// TestBinaryThatIsNot: what can't be started is an error, and leaves nothing behind.
+// TestBinaryThatIsNot checks that the benchmark fails if a binary cannot be started.
 func TestBinaryThatIsNot(t *testing.T) {
 	dir := t.TempDir() + "/data"
 	cmd := command()

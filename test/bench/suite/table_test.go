@@ -9,7 +9,7 @@ import (
 	"github.com/starling-db/starling/internal/bench"
 )
 
-// measured is a step; cpu 0: not known.
+// measured returns a step with the given results. A cpu of 0 means that the metric is missing.
 func measured(store, workload string, p99, cpu float64) step {
 	r := report{Result: &bench.Result{All: bench.OpStats{PerSecond: 1000, Latency: bench.Latency{P50: 1, P99: p99}}}}
 	if cpu > 0 {
@@ -18,7 +18,8 @@ func measured(store, workload string, p99, cpu float64) step {
 	return step{Name: workload, Store: store, Report: r}
 }
 
-// good is a round that meets all reference bounds by a factor of speed, if that is at least 1.
+// good returns a round that beats the reference bounds by a factor of speed. It misses them if
+// speed is below 1.
 func good(speed float64) round {
 	var r round
 	for workload, limit := range map[string]float64{"a": 1.3, "b": 1.2, "c": 1.3, "w": 1.4} {
@@ -30,7 +31,7 @@ func good(speed float64) round {
 	return r
 }
 
-// without leaves out what a store did.
+// without returns r without the steps of the given store.
 func without(store string, r round) (out round) {
 	for _, s := range r.Steps {
 		if s.Store != store {
