@@ -13,7 +13,8 @@ import (
 	"syscall"
 )
 
-// healthy waits until the engine has found all nodes healthy, and asks one the way that the engine does.
+// healthy waits until the container engine reports all nodes as healthy, and then runs the health
+// check command on one of them.
 func (s *shipped) healthy() {
 	s.Helper()
 	s.until("the engine finds all nodes healthy", func(context.Context) error {
@@ -30,7 +31,7 @@ func (s *shipped) healthy() {
 	}
 }
 
-// confinement is what the engine says of a container's rights.
+// confinement holds the security settings of a container, as reported by `docker inspect`.
 type confinement struct {
 	Config     struct{ User string }
 	HostConfig struct {
@@ -39,7 +40,8 @@ type confinement struct {
 	}
 }
 
-// confined looks at what a node may do: as the engine says, as it turns out, and as the kernel says.
+// confined verifies that the containers are unprivileged. It checks the engine's configuration, an
+// actual write attempt, and the process status in /proc.
 func (s *shipped) confined() {
 	s.Helper()
 	for i, id := range s.ids {
@@ -74,13 +76,14 @@ func (s *shipped) confined() {
 	}
 }
 
-// process finds the process of a container, where the engine runs on this machine.
+// process returns the host PID of node i. ok is false if the process is not visible from this
+// machine.
 func (s *shipped) process(i int) (pid int, ok bool) {
 	s.Helper()
 	if _, err := fmt.Sscan(s.docker("inspect", "-f", "{{.State.Pid}}", s.ids[i]), &pid); err != nil || pid <= 1 {
 		s.Fatalf("%s has process %d: %v", nodeName(i), pid, err)
 	}
-	// The number alone may be another's: an engine may run in a machine of its own.
+	// The engine may run in a VM, in which case the PID could belong to an unrelated local process.
 	line, _ := os.ReadFile(fmt.Sprintf("/proc/%d/cmdline", pid))
 	environ, _ := os.ReadFile(fmt.Sprintf("/proc/%d/environ", pid))
 	ours := "STARLING_CLIENT_ADVERTISE=127.0.0.1:" + portOf(s.nodeAddrs[i].Client) + "\x00"
@@ -91,7 +94,7 @@ func (s *shipped) process(i int) (pid int, ok bool) {
 	return pid, true
 }
 
-// crash kills a node behind the engine's back, and waits until the engine has started it again.
+// crash sends SIGKILL directly to node i's process, and waits for the engine to restart it.
 func (s *shipped) crash(i int) {
 	s.Helper()
 	pid, ok := s.process(i)
@@ -109,7 +112,7 @@ func (s *shipped) crash(i int) {
 	s.allReady()
 }
 
-// stopAll has all nodes end within the grace that the file gives them.
+// stopAll stops all nodes and checks that they exit cleanly within the compose file's grace period.
 func (s *shipped) stopAll() {
 	s.Helper()
 	s.compose("stop")
@@ -118,7 +121,7 @@ func (s *shipped) stopAll() {
 	}
 }
 
-// removed removes the cluster, and looks for what is left of it.
+// removed tears down the cluster and checks that no containers, volumes or networks remain.
 func (s *shipped) removed() {
 	if s.Failed() {
 		for i, id := range s.ids {

@@ -30,10 +30,12 @@ func TestMain(m *testing.M) {
 	os.Exit(code)
 }
 
-// phaseLimit is how long any one step of the compose test may take. It only has to be longer than a busy machine needs.
+// phaseLimit is the timeout for each step of the compose test. It only needs to be long enough for
+// a busy machine.
 const phaseLimit = 90 * time.Second
 
-// shipped is the compose cluster as users start it, and what has been written to it.
+// shipped is a test fixture for the compose cluster that is shipped to users. It tracks the values
+// written to the cluster.
 type shipped struct {
 	*testing.T
 	*project
@@ -41,11 +43,12 @@ type shipped struct {
 	binary string
 	client *client.Client
 	values map[string]string
-	began  time.Time // of the present step
+	began  time.Time // start of the current step
 }
 
-// TestShippedCluster starts the cluster of deploy/docker-compose.yml as it is given to users, uses it from this machine,
-// takes one node off the network and kills another, and holds it to what docs/operate/install.md says of it.
+// TestShippedCluster starts the cluster in deploy/docker-compose.yml and uses it from the host. It
+// disconnects one node, kills another, and checks the behavior that docs/operate/install.md
+// describes.
 func TestShippedCluster(t *testing.T) {
 	long.Test(t)
 	if err := CheckEngine(t.Context()); err != nil {
@@ -88,7 +91,8 @@ func TestShippedCluster(t *testing.T) {
 	s.step("started again")
 }
 
-// TestShippedClusterWithTLS starts the same nodes by the file with TLS, and uses them from this machine with the certificates that they have made.
+// TestShippedClusterWithTLS starts the cluster with deploy/docker-compose.tls.yml, and connects
+// from the host with the certificates that the cluster generated.
 func TestShippedClusterWithTLS(t *testing.T) {
 	long.Test(t)
 	if err := CheckEngine(t.Context()); err != nil {
@@ -149,11 +153,12 @@ func startShipped(t *testing.T) *shipped {
 	if s.client, err = client.Open(t.Context(), s.ClientAddrs()); err != nil {
 		t.Fatal(err)
 	}
-	t.Cleanup(func() { _ = s.client.Close() }) // it always succeeds
+	t.Cleanup(func() { _ = s.client.Close() }) // never fails
 	return s
 }
 
-// hostBinary is the binary for this machine: the image's own, where that is built for such a machine.
+// hostBinary returns the path of a starling binary that runs on the host. On Linux, it is copied
+// from the image.
 func (s *shipped) hostBinary() string {
 	s.Helper()
 	if runtime.GOOS != "linux" {
@@ -166,7 +171,7 @@ func (s *shipped) hostBinary() string {
 	return path
 }
 
-// step says how long what was done since the last step has taken.
+// step logs the time elapsed since the previous step.
 func (s *shipped) step(done string) {
 	s.Helper()
 	s.Logf("%s: %v", done, time.Since(s.began).Round(time.Millisecond))
@@ -199,8 +204,8 @@ func (s *shipped) starling(args ...string) (string, error) {
 	return command(s.Context(), nil, []string{"STARLING_ADDR=" + strings.Join(s.ClientAddrs(), ",")}, s.binary, args...)
 }
 
-// until tries something until it succeeds. What it waits for is availability, which no single request is promised while
-// nodes come and go.
+// until retries try until it succeeds or phaseLimit expires. Retries are needed because any single
+// request may fail while nodes stop and start.
 func (s *shipped) until(what string, try func(ctx context.Context) error) {
 	s.Helper()
 	began := time.Now()
@@ -220,7 +225,8 @@ func (s *shipped) until(what string, try func(ctx context.Context) error) {
 	}
 }
 
-// upAgain starts what does not run, with the containers that there are, and waits until all take requests.
+// upAgain starts any stopped nodes, checks that existing containers are reused, and waits until all
+// nodes are ready.
 func (s *shipped) upAgain() {
 	s.Helper()
 	ids, err := s.up()

@@ -51,7 +51,8 @@ func (s *shipped) readAll(when string, level client.Level) {
 	})
 }
 
-// same holds an item to what was written. A put that was tried again may have left the same value twice.
+// same checks that every version of an item has the expected value. A retried put may have created
+// duplicate siblings.
 func (s *shipped) same(when, key, want string, got *client.Result) {
 	s.Helper()
 	if len(got.Versions) == 0 {
@@ -78,7 +79,8 @@ func (s *shipped) readOwners() {
 	}
 }
 
-// hinted makes sure that somebody keeps something for the two that are away: else nothing is handed over later.
+// hinted waits until some node has hints for the two unavailable nodes. Without hints, the test
+// would not exercise hinted handoff.
 func (s *shipped) hinted() {
 	s.Helper()
 	s.until("hints are kept", func(ctx context.Context) error {

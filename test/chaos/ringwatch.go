@@ -84,7 +84,8 @@ func (w *ringWatcher) ownerChanges(run *history.Run) []history.OwnerChange {
 	return w.log.OwnerChanges(run, w.bucketIDs)
 }
 
-// exemptReads counts the answered strict reads that have no freshness guarantee, and all of them.
+// exemptReads returns the number of successful strict reads that have no freshness guarantee, and
+// the total number of successful strict reads.
 func exemptReads(run *history.Run) (exempt, all int) {
 	checked := 0
 	for _, it := range item.All(run) {

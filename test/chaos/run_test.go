@@ -19,8 +19,8 @@ import (
 	"github.com/starling-db/starling/test/workload"
 )
 
-// TestProcesses breaks real processes for a short while, holds what they did to what was promised, and then shows that
-// the same history without one of its writes hardly ever passes.
+// TestProcesses runs a short chaos test on real processes and checks the guarantees. It then
+// verifies that the checkers detect the removal of an acknowledged write from the final state.
 func TestProcesses(t *testing.T) {
 	long.Test(t)
 	cluster, err := StartProcesses(t.TempDir(), 5)
@@ -80,9 +80,9 @@ func TestProcesses(t *testing.T) {
 	}
 }
 
-// losses takes one acknowledged write after the other from what was there at the end, and yields how to put it back. It
-// leaves out items of which an acknowledged write may have gone without a fault of the cluster's: by last-write-wins, or by
-// a write of which nobody knows whether it was done, or what it covered.
+// losses removes one acknowledged write at a time from the final reads, and yields a function that
+// restores it. It skips items where such a write may legitimately disappear: through
+// last-write-wins, or through a write whose outcome or causal context is unknown.
 func losses(run *history.Run) iter.Seq[func()] {
 	vague := make(map[history.Key]bool)
 	for _, op := range run.Ops {

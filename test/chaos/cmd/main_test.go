@@ -11,7 +11,7 @@ import (
 	"github.com/starling-db/starling/test/history"
 )
 
-// TestExitCodes runs the command line as far as no cluster is needed.
+// TestExitCodes checks the exit codes of invocations that need no cluster.
 func TestExitCodes(t *testing.T) {
 	key := history.Key{Bucket: "b", Partition: "p"}
 	whole := &history.Run{
