@@ -10,13 +10,13 @@ import (
 	"github.com/starling-db/starling/internal/spawn"
 )
 
-// answer is what a command line came to.
+// answer is the exit code and output of a command.
 type answer struct {
 	code           int
 	stdout, stderr string
 }
 
-// command runs a command line of a binary.
+// command runs binary with args against the node at addr, and waits for it to exit.
 func command(t testing.TB, binary, addr string, args ...string) answer {
 	t.Helper()
 	cmd := exec.Command(binary, args...)
@@ -26,6 +26,6 @@ func command(t testing.TB, binary, addr string, args ...string) answer {
 	if err := spawn.Start(cmd); err != nil {
 		t.Fatal(err)
 	}
-	_ = cmd.Wait() // told by the exit code
+	_ = cmd.Wait() // the exit code reports any failure
 	return answer{cmd.ProcessState.ExitCode(), stdout.String(), stderr.String()}
 }

@@ -14,8 +14,9 @@ import (
 	"github.com/starling-db/starling/test/proctest"
 )
 
-// TestBackAndForth has a node go back to the earlier release and return. That reads all values, though they lie apart from their keys, which it
-// never does itself, and writes on.
+// TestBackAndForth downgrades a node to an earlier release and upgrades it again. The earlier
+// release must accept writes and read all values, including those in blob files (value separation),
+// although it never creates such files itself.
 func TestBackAndForth(t *testing.T) {
 	long.Test(t)
 	release.Each(t, backAndForth)
@@ -39,7 +40,7 @@ func backAndForth(t *testing.T, r release.Release) {
 	for round, binary := range []string{present, earlier.starling, earlier.starling, present, present} {
 		c.Terminate(proctest.WaitTimeout, 0)
 		node.Process.Binary = binary
-		c.Restart(0) // which writes tables of what is in the log
+		c.Restart(0) // recovery flushes the WAL to SSTables
 		c.WaitReady()
 		cl := c.Client()
 		for i := range items {

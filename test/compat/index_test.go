@@ -28,7 +28,7 @@ import (
 	"github.com/starling-db/starling/test/proctest"
 )
 
-// valueSizes names the buckets of TestBucketIndexAndEarlierRelease.
+// valueSizes maps each bucket of TestBucketIndexAndEarlierRelease to its value size in bytes.
 var valueSizes = map[string]int{"large": 20_000, "medium": 5000, "small": 100}
 
 // TestBucketIndexAndEarlierRelease gives the earlier release an archive whose objects have bucket
@@ -48,7 +48,7 @@ func TestBucketIndexAndEarlierRelease(t *testing.T) {
 	enableBackups(t, c, present)
 	c.Within(2*proctest.WaitTimeout, "a full backup exists", func() bool { return len(n.objects("base")) > 0 })
 
-	// A backlog goes into one object with the layout of a pack.
+	// A backlog is uploaded as one object, which has the same layout as a pack.
 	from := time.Now().Add(-time.Second)
 	reconnect := n.spoolBacklog(12)
 	reconnect()
@@ -122,7 +122,8 @@ func (n *archivingNode) write(prefix string) {
 	}
 }
 
-// spoolBacklog makes the archive unreachable, and writes until that many log segments wait.
+// spoolBacklog makes the archive unreachable, and writes until the spool holds the given number of
+// pending log segments. The returned function makes the archive reachable again.
 func (n *archivingNode) spoolBacklog(segments int) (reconnect func()) {
 	away := filepath.Join(n.t.TempDir(), "away")
 	n.must(errors.Join(os.Rename(n.place, away), os.WriteFile(n.place, nil, 0o600)))
@@ -161,7 +162,8 @@ func (n *archivingNode) store() *store.Store {
 	return s.Sub(filepath.Base(filepath.Dir(n.glob(n.place, "*", "log")[0])))
 }
 
-// hasStripes reports whether the header of some log object goes back in time.
+// hasStripes reports whether any log object is striped, which is the case if its header lists
+// segments out of time order.
 func (n *archivingNode) hasStripes() bool {
 	for entry, err := range n.store().List(n.t.Context(), "log/", "") {
 		n.must(err)

@@ -14,25 +14,25 @@ import (
 	"testing"
 )
 
-// shape says by path what JSON documents hold. The elements of an array share the path that ends in []. The path of a document
-// itself is empty.
+// shape describes the structure of JSON documents as a map from path to field. The root has the
+// empty path, and the elements of an array share one path that ends in [].
 type shape map[string]field
 
-// field is what stands at one path, each kind and value once and in order.
+// field holds the JSON types and values seen at one path, sorted and deduplicated.
 type field struct {
 	kinds []string
-	// values are those of strings, numbers and booleans, as JSON has them.
+	// values holds the strings (quoted), numbers and booleans.
 	values []string
 }
 
-// steady are the ends of the paths whose values follow from the command line, and mean something to programs. All others may differ
-// from run to run.
+// steady lists the suffixes of the paths whose values are determined by the command line and that
+// programs rely on. All other values may differ between runs.
 var steady = []string{
 	".bucket", ".conflict", ".durability", ".error.code", ".error.exit", ".error.op", ".error.reason", ".found", ".kind", ".mode",
 	".name", ".partition_key", ".r", ".siblings", ".sort_key", ".token", ".ttl_ms", ".value", ".w",
 }
 
-// shapeOf reads the documents that a text consists of.
+// shapeOf returns the combined shape of the JSON documents in text.
 func shapeOf(text string) (shape, error) {
 	s := shape{}
 	dec := json.NewDecoder(strings.NewReader(text))
@@ -81,7 +81,7 @@ func (s shape) note(path, kind, value string) {
 	s[path] = f
 }
 
-// with adds a word to an ordered list of words.
+// with inserts word into a sorted list unless it is already present.
 func with(list []string, word string) []string {
 	at, there := slices.BinarySearch(list, word)
 	if there {
@@ -90,7 +90,8 @@ func with(list []string, word string) []string {
 	return slices.Insert(list, at, word)
 }
 
-// common is what two runs of a command have in common: the fields that both show, and the values that are steady.
+// common intersects the shapes from two runs of a command. It keeps the paths that occur in both,
+// with the types from either. It keeps a value only if both have it and its path is in steady.
 func common(a, b shape) shape {
 	both := shape{}
 	for path, f := range a {
@@ -110,7 +111,8 @@ func common(a, b shape) shape {
 	return both
 }
 
-// broken says what programs that rely on a shape would miss in another one. What is new does them no harm.
+// broken returns the incompatible changes from s to by: removed paths, changed types and missing
+// values. Additions are compatible.
 func (s shape) broken(by shape) (faults []string) {
 	for _, path := range slices.Sorted(maps.Keys(s)) {
 		want, got := s[path], by[path]
@@ -126,20 +128,21 @@ func (s shape) broken(by shape) (faults []string) {
 	return faults
 }
 
-// fits says whether a reader who knows some kinds of values can read others. null stands for a value that is not known now: it may come
-// beside others, but not in place of all of them, and says nothing of what may come later.
+// fits reports whether a program that expects the JSON types in want can read those in got. null
+// means that a value is currently unknown: it may occur alongside other types, but must not replace
+// all of them. If want has only null, any type is compatible.
 func fits(got, want []string) bool {
 	isNull := func(kind string) bool { return kind == "null" }
 	got, want = slices.DeleteFunc(slices.Clone(got), isNull), slices.DeleteFunc(slices.Clone(want), isNull)
 	return len(want) == 0 || len(got) > 0 && within(got, want)
 }
 
-// within says whether a list has all words of another one.
+// within reports whether words is a subset of list.
 func within(words, list []string) bool {
 	return !slices.ContainsFunc(words, func(word string) bool { return !slices.Contains(list, word) })
 }
 
-// String has a line for each path: the path, the kinds, and the steady values, with tabs between them.
+// String returns one tab-separated line per path, with the path, its types and its values.
 func (s shape) String() string {
 	var b strings.Builder
 	for _, path := range slices.Sorted(maps.Keys(s)) {
@@ -149,7 +152,7 @@ func (s shape) String() string {
 	return b.String()
 }
 
-// parse adds a line that String has written.
+// parse parses one line of the output of String and adds it to s.
 func (s shape) parse(line string) error {
 	words := strings.Split(line, "\t")
 	if len(words) < 2 {

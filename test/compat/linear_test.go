@@ -11,8 +11,9 @@ import (
 	"github.com/starling-db/starling/test/proctest"
 )
 
-// TestLinearNeedsThisVersion upgrades the nodes of a cluster one by one. A linear bucket can only be made when all are upgraded. Until then a node can go back
-// to the earlier release; when an item of such a bucket has come to its data directory, it can't.
+// TestLinearNeedsThisVersion verifies that a linearizable bucket can be created only after all
+// nodes are upgraded. Until then, a node can be downgraded. Once its data directory holds an item
+// of such a bucket, the earlier release refuses to start on it.
 func TestLinearNeedsThisVersion(t *testing.T) {
 	long.Test(t)
 	earlier := earlierRelease(t, release.First)
@@ -29,7 +30,7 @@ func TestLinearNeedsThisVersion(t *testing.T) {
 		c.WaitReady()
 	}
 	restart(0, present)
-	// Either node may answer.
+	// The CLI may send the request to either node.
 	if got := run("bucket", "create", "line", "--conflict", "linear"); got.code == 0 || !strings.Contains(got.stderr, "upgrade") {
 		t.Errorf("a linear bucket with a node of the earlier release: exit %d: %s", got.code, got.stderr)
 	}

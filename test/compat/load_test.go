@@ -20,13 +20,14 @@ import (
 	"github.com/starling-db/starling/test/workload"
 )
 
-// The number of operations that each load must complete in each state of the cluster.
+// The number of operations that each workload must complete at each stage of a test.
 const (
 	enough       = 400
 	enoughLinear = 100
 )
 
-// loads are the running loads of one version. linear is nil if the version has none.
+// loads holds the running workloads of one version. linear is nil if linearizable buckets are not
+// supported.
 type loads struct{ plain, linear *load }
 
 func startLoads(t *testing.T, c *proctest.Cluster, p programs) loads {
@@ -38,7 +39,7 @@ func startLoads(t *testing.T, c *proctest.Cluster, p programs) loads {
 	return l
 }
 
-// await waits until every load has made progress.
+// await waits until every workload has made progress.
 func (l loads) await(t *testing.T) {
 	t.Helper()
 	l.plain.await(t, enough)
@@ -47,7 +48,7 @@ func (l loads) await(t *testing.T) {
 	}
 }
 
-// check stops the loads and runs all checkers on their histories.
+// check stops the workloads and runs all checkers on their histories.
 func (l loads) check(t *testing.T) {
 	t.Helper()
 	if l.linear != nil {
@@ -56,7 +57,7 @@ func (l loads) check(t *testing.T) {
 	l.plain.check(t)
 }
 
-// check stops the load, reads the final values with opts, and runs all checkers.
+// check stops the workload, reads the final values with opts, and runs all checkers.
 func (l *load) check(t *testing.T, opts ...client.CallOption) {
 	t.Helper()
 	run := l.finish(t)
@@ -81,11 +82,11 @@ type load struct {
 	file  string
 
 	done   atomic.Int64  // operations that succeeded
-	over   chan struct{} // closed when the program has closed its output, and faults is complete
-	faults []string      // what it says of the others
+	over   chan struct{} // closed when stdout ends; faults may be read after that
+	faults []string      // output lines that report failures
 }
 
-// startLoad has a load work on a cluster until finish.
+// startLoad starts a workload process against the cluster. It runs until finish is called.
 func startLoad(t *testing.T, c *proctest.Cluster, binary string) *load {
 	t.Helper()
 	var addrs []string
@@ -107,9 +108,9 @@ func startLoad(t *testing.T, c *proctest.Cluster, binary string) *load {
 		t.Fatal(err)
 	}
 	l.stdin = stdin
-	go l.listen(stdout) // ends with the program
+	go l.listen(stdout) // returns when the process exits
 	t.Cleanup(func() {
-		_ = l.cmd.Process.Kill() // fails only when it has ended
+		_ = l.cmd.Process.Kill() // fails only if the process has already exited
 		<-l.over
 		if t.Failed() {
 			l.report(t.Logf)
@@ -129,7 +130,7 @@ func (l *load) listen(stdout io.Reader) {
 	}
 }
 
-// await waits until so many more operations have succeeded.
+// await waits until the given number of additional operations have succeeded.
 func (l *load) await(t *testing.T, more int64) {
 	t.Helper()
 	until := l.done.Load() + more
@@ -143,7 +144,7 @@ func (l *load) await(t *testing.T, more int64) {
 	})
 }
 
-// report tells what went wrong for the load, once it is over.
+// report passes the workload's first failures to say. The process must have exited.
 func (l *load) report(say func(format string, args ...any)) {
 	const most = 20
 	for _, fault := range l.faults[:min(len(l.faults), most)] {
@@ -154,8 +155,8 @@ func (l *load) report(say func(format string, args ...any)) {
 	}
 }
 
-// finish ends the load and returns its history. An operation that failed for another reason than a restart, or that never
-// succeeded, fails the test.
+// finish stops the workload and returns its history. It fails the test if an operation never
+// succeeded, or had an error that a restart does not explain.
 func (l *load) finish(t *testing.T) *history.Run {
 	t.Helper()
 	if err := l.stdin.Close(); err != nil {
@@ -170,7 +171,7 @@ func (l *load) finish(t *testing.T) *history.Run {
 	if err != nil {
 		t.Fatal(err)
 	}
-	defer func() { _ = file.Close() }() // it was only read
+	defer func() { _ = file.Close() }() // the file is read-only
 	run, err := history.ReadRun(file)
 	if err != nil {
 		t.Fatal(err)

@@ -15,13 +15,14 @@ import (
 	"github.com/starling-db/starling/test/proctest"
 )
 
-// optionsFile has a line for each option of each command of a release.
+// optionsFile is the golden file that lists the flags of a release's commands, one per line.
 const optionsFile = "options.txt"
 
-// option is how a page of the manual begins to explain one: its short name, if it has one, and its long one.
+// option matches the start of a flag's entry in a man page. It captures the short name, if any, and
+// the long name.
 var option = regexp.MustCompile(`(?m)^(?:\\fB(-\w)\\fP, )?\\fB(--[\w-]+)\\fP`)
 
-// manual has the options of each command of a binary that has no others below it.
+// manual generates the man pages of binary, and returns the flags of each leaf command.
 func manual(t *testing.T, binary string) map[string][]string {
 	t.Helper()
 	dir := t.TempDir()
@@ -53,8 +54,8 @@ func manual(t *testing.T, binary string) map[string][]string {
 	return all
 }
 
-// TestOptions looks for every command and option of the earlier releases. The options of the server are its settings, too: in its
-// environment and its file they have the same names.
+// TestOptions checks that every command and flag of the earlier releases still exists. This also
+// covers the server's settings, which have the same names in the environment and the config file.
 func TestOptions(t *testing.T) {
 	long.Test(t)
 	present, err := proctest.Binary()
@@ -95,7 +96,8 @@ func rewriteOptions(t *testing.T, r release.Release) {
 	}
 }
 
-// TestEveryCommandIsPlayed sees to it that commands which are new get into the script.
+// TestEveryCommandIsPlayed checks that every command is run by a script or explicitly exempt, so
+// that new commands are not overlooked.
 func TestEveryCommandIsPlayed(t *testing.T) {
 	present, err := proctest.Binary()
 	if err != nil {
@@ -109,7 +111,7 @@ func TestEveryCommandIsPlayed(t *testing.T) {
 	}
 	for name := range manual(t, present) {
 		begins := func(line string) bool { return line == name || strings.HasPrefix(line, name+" ") }
-		isUnplayed := func(command string) bool { return strings.ReplaceAll(command, "-", " ") == name } // as the names of pages have it
+		isUnplayed := func(command string) bool { return strings.ReplaceAll(command, "-", " ") == name } // manual turns hyphens into spaces
 		if !slices.Contains(quiet, name) && !slices.ContainsFunc(unplayed, isUnplayed) && !slices.ContainsFunc(played, begins) {
 			t.Errorf("starling %s is not in the script, nor among those that print no JSON or are exempt: see script_test.go", name)
 		}

@@ -17,8 +17,8 @@ import (
 
 var rewrite = flag.Bool("rewrite", false, "regenerate testdata with the earlier releases")
 
-// TestOutput runs each script once with the present binary, and compares the output with that of every
-// release. Fields may be added, but none may be removed or change its type.
+// TestOutput runs each script once with the current binary, and compares the output with that of
+// every release. Fields may be added, but none may be removed or change its type.
 func TestOutput(t *testing.T) {
 	long.Test(t)
 	present, err := proctest.Binary()
@@ -67,8 +67,8 @@ func compareOutput(t *testing.T, outputFile string, now []played) {
 	}
 }
 
-// rewriteOutput has the earlier release play the script. What it can't carry out, since it lacks the command or a flag, is taken
-// from the present binary: later releases are held to that.
+// rewriteOutput regenerates a golden file by running the script with release r. If r lacks a
+// command or a flag, the current binary's output is recorded as the baseline for later releases.
 func rewriteOutput(t *testing.T, s script, r release.Release, outputFile string) {
 	t.Helper()
 	all := playOften(t, s, earlierRelease(t, r).starling)
@@ -93,7 +93,7 @@ func rewriteOutput(t *testing.T, s script, r release.Release, outputFile string)
 	}
 }
 
-// playOften plays the script on three clusters, one after the other, and returns what they have in common.
+// playOften runs the script on three clusters in sequence, and returns the output common to all.
 func playOften(t *testing.T, s script, binary string) (all []played) {
 	t.Helper()
 	for i := range 3 {
@@ -114,7 +114,7 @@ func playOften(t *testing.T, s script, binary string) (all []played) {
 	return all
 }
 
-// readOutput reads what rewriteOutput has written.
+// readOutput parses a golden file written by rewriteOutput.
 func readOutput(outputFile string) (all []played, err error) {
 	text, err := os.ReadFile(outputFile)
 	if err != nil {

@@ -14,7 +14,7 @@ import (
 	"github.com/starling-db/starling/test/proctest"
 )
 
-// root is the root of the module, seen from this package.
+// root is the module root, relative to this package.
 const root = "../.."
 
 // programs are the binaries of one version.
@@ -28,7 +28,7 @@ type programs struct {
 // buildDir holds all programs and sources. TestMain removes it.
 var buildDir string
 
-// builds has a function for each release that builds it on the first call.
+// builds maps each release to a function that builds it once and caches the result.
 var builds = func() map[release.Release]func() (programs, error) {
 	all := make(map[release.Release]func() (programs, error))
 	for _, r := range release.All {
@@ -63,7 +63,7 @@ func buildRelease(r release.Release) (programs, error) {
 	if err := proctest.StatSources(); err != nil {
 		return p, err
 	}
-	// The loads come from this tree, because it reads the histories that they write.
+	// Use this tree's workload sources, because this tree must parse the histories that they write.
 	if err := r.Export(root, sources, "test/history", "test/workload", "test/lines", "test/compat"); err != nil {
 		return p, err
 	}
@@ -77,7 +77,7 @@ func buildRelease(r release.Release) (programs, error) {
 	return p, nil
 }
 
-// buildLoads builds the loads from sources into dir, and adds them to p.
+// buildLoads builds the workload commands from sources into dir, and adds them to p.
 func buildLoads(p programs, sources, dir string, linear bool) (programs, error) {
 	p.load = filepath.Join(dir, "load")
 	if err := proctest.Build(sources, "test/compat/load", p.load); err != nil || !linear {

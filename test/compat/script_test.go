@@ -16,8 +16,9 @@ import (
 	"github.com/starling-db/starling/test/proctest"
 )
 
-// act is a part of the script: what becomes of the cluster first, and the command lines that are run then, in this order. All of
-// them get -o json. A word that begins with $ stands for the field of that name in the last output that had it.
+// act is one phase of a script: begin prepares the cluster, and the command lines then run in order
+// with -o json. $NAME expands to the field NAME of the most recent output that had such a field, or
+// to a variable set by script.play.
 type act struct {
 	name  string
 	begin func(*stage)
@@ -26,7 +27,7 @@ type act struct {
 
 // script is a sequence of commands that runs on a cluster of its own.
 type script struct {
-	// name is also the name of the golden file of each of the releases.
+	// name is also the base name of the script's golden file in each release's testdata.
 	name     string
 	releases []release.Release
 	nodes    int
@@ -55,7 +56,8 @@ var indexActs = []act{
 	}},
 }
 
-// dataTypeActs have commands that no earlier release has. Their golden file binds later releases.
+// dataTypeActs runs commands that no earlier release has. Its golden file is the baseline for later
+// releases.
 var dataTypeActs = []act{
 	{"one node", func(*stage) {}, []string{
 		"counter add visits 3",
@@ -72,7 +74,7 @@ var dataTypeActs = []act{
 	}},
 }
 
-// serviceActs have the commands that the second release added.
+// serviceActs runs the commands that the second release added.
 var serviceActs = []act{
 	{"one node with an archive", func(*stage) {}, []string{
 		"backup enable",
@@ -111,7 +113,7 @@ var serviceActs = []act{
 	}},
 }
 
-// clusterActs have every command of the first release that prints JSON.
+// clusterActs runs every command of the first release that prints JSON.
 var clusterActs = []act{
 	{"three nodes", func(*stage) {}, []string{
 		"version",
@@ -185,7 +187,7 @@ var clusterActs = []act{
 	}},
 }
 
-// quiet are the commands that have no JSON to print, or, as set has, that of another.
+// quiet lists the commands that print no JSON or, like set, share another command's output format.
 var quiet = []string{
 	"completion bash", "completion fish", "completion powershell", "completion zsh", "dev", "man", "server", "set", "tour",
 	"kubernetes controller", "kubernetes prepare",
@@ -199,13 +201,13 @@ var unplayed = []string{
 	"user revoke", "user revoke-token", "user token", "watch",
 }
 
-// stage is the cluster that the script is played on.
+// stage is the cluster on which a script runs.
 type stage struct {
 	*proctest.Cluster
 	t      *testing.T
 	binary string
 	joined *proctest.Node    // the fourth node
-	words  map[string]string // that $NAME stands for
+	words  map[string]string // values of the $NAME variables
 }
 
 func (s *stage) addNode() {
@@ -227,7 +229,8 @@ func (s *stage) killTwo() {
 	})
 }
 
-// awaitPeers waits until nodes have chosen with whom they compare what they hold, for their status tells of that.
+// awaitPeers waits until the nodes have chosen their anti-entropy peers, because that adds fields
+// to the output of status.
 func (s *stage) awaitPeers() {
 	s.each("status tells of exchanges", func(n *proctest.Node) bool {
 		return strings.Contains(command(s.t, s.binary, n.Client, "status", "-o", "json").stdout, `"exchange_ms"`)
@@ -246,7 +249,7 @@ func (s *stage) awaitFullBackup() {
 	})
 }
 
-// each waits until something holds for the two nodes that never die.
+// each waits until a condition holds on the first two nodes, which are never killed.
 func (s *stage) each(what string, holds func(*proctest.Node) bool) {
 	s.t.Helper()
 	for i := range 2 {
@@ -254,15 +257,16 @@ func (s *stage) each(what string, holds func(*proctest.Node) bool) {
 	}
 }
 
-// played is what a line of the script came to.
+// played is the result of one command of a script.
 type played struct {
 	line string
 	code int
-	// stdout and stderr are what it has printed there; of the latter only JSON, for progress goes there, too.
+	// stdout and stderr are the shapes of the output. Only the JSON lines of stderr are included,
+	// because it also carries progress messages.
 	stdout, stderr shape
 }
 
-// play runs the script on a cluster of a binary.
+// play runs the script on a new cluster, using binary as both the server and the CLI.
 func (sc script) play(t *testing.T, binary string) (all []played) {
 	t.Helper()
 	items := filepath.Join(t.TempDir(), "items")
@@ -311,7 +315,7 @@ func (s *stage) run(line string) played {
 		s.t.Errorf("starling %s: %v", line, err)
 	}
 	var fields map[string]any
-	if json.Unmarshal([]byte(got.stdout), &fields) == nil { // else it is no single object, and has none
+	if json.Unmarshal([]byte(got.stdout), &fields) == nil { // only a single JSON object sets variables
 		for name, value := range fields {
 			if text, ok := value.(string); ok {
 				s.words[name] = text

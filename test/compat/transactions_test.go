@@ -27,7 +27,8 @@ var transactionActs = []act{
 	}},
 }
 
-// wantIndexRefused sends its request to n, whereas the CLI may choose any node.
+// wantIndexRefused checks that n rejects creating an index and asks for an upgrade. It connects to
+// n directly, because the CLI may choose any node.
 func wantIndexRefused(t *testing.T, n *proctest.Node) {
 	t.Helper()
 	conn, err := grpc.NewClient(n.Client, grpc.WithTransportCredentials(insecure.NewCredentials()))

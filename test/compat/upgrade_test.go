@@ -17,8 +17,9 @@ import (
 	"github.com/starling-db/starling/test/workload"
 )
 
-// TestRollingUpgrade replaces the nodes of an earlier release one by one, while programs with the
-// client library of that release keep working. A release that has backups archives throughout.
+// TestRollingUpgrade upgrades the nodes of an earlier release one by one, while programs built with
+// that release's client library keep running. If the release supports backups, they stay enabled
+// throughout.
 func TestRollingUpgrade(t *testing.T) {
 	long.Test(t)
 	release.Each(t, rollingUpgrade)
@@ -30,7 +31,7 @@ func rollingUpgrade(t *testing.T, r release.Release) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	// Nodes get the archive's settings from the start, or else when they are upgraded.
+	// Configure the archive from the start if the release supports it, and otherwise on upgrade.
 	var args, upgradeArgs []string
 	if r.Archive {
 		args = newArchive(t, earlier.starling)
@@ -127,7 +128,8 @@ func enableBackups(t *testing.T, c *proctest.Cluster, binary string) {
 	})
 }
 
-// moveToTLS has upgraded nodes use TLS among themselves, one by one, while programs of the earlier release go on without.
+// moveToTLS enables TLS between the upgraded nodes with rolling restarts, while clients of the
+// earlier release keep using plaintext. It calls working after each restart.
 func moveToTLS(t *testing.T, c *proctest.Cluster, starling string, working func()) {
 	t.Helper()
 	certs := filepath.Join(t.TempDir(), "certs")
@@ -153,7 +155,7 @@ func moveToTLS(t *testing.T, c *proctest.Cluster, starling string, working func(
 	}
 }
 
-// newArchive makes an archive, and returns the settings of the nodes that write to it.
+// newArchive initializes an archive, and returns the server flags for writing to it.
 func newArchive(t *testing.T, binary string) []string {
 	t.Helper()
 	place, key := t.TempDir(), filepath.Join(t.TempDir(), "key")
@@ -163,8 +165,8 @@ func newArchive(t *testing.T, binary string) []string {
 	return []string{"--archive", place, "--archive-key", key}
 }
 
-// trySet replaces a value by starling set. Nodes of the earlier release refuse that, and leave the item as it is; as soon as one node
-// knows it, it works through all of them.
+// trySet overwrites a value with starling set. known reports whether any node supports set, in
+// which case it must work through any node. Otherwise it must fail and leave the item unchanged.
 func trySet(t *testing.T, c *proctest.Cluster, binary string, known bool) {
 	t.Helper()
 	node, want, code := c.Node(c.Size()-1).Client, "before", 7
@@ -181,12 +183,12 @@ func trySet(t *testing.T, c *proctest.Cluster, binary string, known bool) {
 	}
 }
 
-// tryCommands has the commands of a binary do through each of some nodes what takes all others: a bucket is created, items are
-// written to all their owners and read from all of them, and all nodes are listed. If release r has linearizable buckets,
-// their commands run too.
+// tryCommands runs commands that involve the whole cluster through each of the given nodes. They
+// create a bucket, write and read items on all their owners, and list all nodes. If release r has
+// linearizable buckets, their commands run too.
 func tryCommands(t *testing.T, c *proctest.Cluster, r release.Release, binary, name string, nodes ...int) {
 	t.Helper()
-	const items = 30 // enough for each two of five nodes to share some
+	const items = 30 // enough that any two of five nodes share an item
 	var rows strings.Builder
 	for i := range items {
 		fmt.Fprintf(&rows, "{\"id\": \"%d\"}\n", i)

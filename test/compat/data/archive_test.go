@@ -12,7 +12,7 @@ func unpack(archive, dir string) error {
 	if err != nil {
 		return err
 	}
-	defer func() { _ = file.Close() }() // it is only read
+	defer func() { _ = file.Close() }() // the file is read-only
 	files, err := gzip.NewReader(file)
 	if err != nil {
 		return err

@@ -134,8 +134,9 @@ func checkFormat(t *testing.T, dir string, format uint64) {
 	}
 }
 
-// checkItem reads an item from all its owners. What has not expired must be there, and the context of that time must still replace all
-// that it was issued with.
+// checkItem checks that an item still has all of its unexpired versions, and that a write with the
+// causal context issued by the earlier release supersedes them. It reads from all owners, or from a
+// quorum in the linearizable bucket.
 func checkItem(t *testing.T, cl *client.Client, want item) {
 	t.Helper()
 	level := client.All
@@ -159,7 +160,7 @@ func checkItem(t *testing.T, cl *client.Client, want item) {
 	}
 }
 
-// compare holds a listing against a golden file, line by line, and returns the first difference.
+// compare compares got with a golden file, and returns an error for the first line that differs.
 func compare(file, got string) error {
 	golden, err := os.ReadFile(file)
 	if err != nil {
@@ -177,7 +178,8 @@ func compare(file, got string) error {
 	return nil
 }
 
-// TestDamage changes one byte in the middle of each table and log that has records, and expects that it shows.
+// TestDamage flips one bit in the middle of each SSTable and WAL file that holds records. Listing
+// the data must then fail or differ from the golden file.
 func TestDamage(t *testing.T) {
 	dir := unpacked(t, release.First.Testdata(""))
 	files, err := filepath.Glob(filepath.Join(dir, "*", "db", "*.[sl][so][tg]"))
@@ -186,7 +188,7 @@ func TestDamage(t *testing.T) {
 	}
 	files = slices.DeleteFunc(files, func(file string) bool {
 		info, err := os.Stat(file)
-		return err == nil && info.Size() < 1<<10 // the log of the node that was away
+		return err == nil && info.Size() < 1<<10 // the WAL of the node that was down
 	})
 	if want := 2*nodes - 1; len(files) != want {
 		t.Fatalf("%d tables and logs with records, want %d: %v", len(files), want, files)

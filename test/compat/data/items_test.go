@@ -12,7 +12,7 @@ import (
 	"github.com/starling-db/starling/client"
 )
 
-// item is what a client is shown of an item, as a line of items.json.
+// item is a client's view of an item. Each line of items.json holds one.
 type item struct {
 	Bucket    string    `json:"bucket"`
 	Partition []byte    `json:"partition"`
@@ -66,7 +66,7 @@ func readItems(file string) (items []item, err error) {
 	return items, nil
 }
 
-// listBuckets has a line for the settings of each bucket.
+// listBuckets returns the settings of all buckets, one bucket per line.
 func listBuckets(t *testing.T, cl *client.Client) string {
 	t.Helper()
 	buckets, err := cl.ListBuckets(t.Context())

@@ -15,8 +15,8 @@ const (
 	count = 42
 )
 
-// checkLinear verifies that conditions, fencing tokens and numbers apply to the items that
-// testdata/writer wrote.
+// checkLinear verifies that conditional writes, fencing tokens and increments work on the items
+// that testdata/writer wrote.
 func checkLinear(t *testing.T, cl *client.Client, bucket string) {
 	t.Helper()
 	for _, c := range []struct {

@@ -34,7 +34,7 @@ func main() {
 }
 
 func run(ctx context.Context, addrs []string, file string) error {
-	// One node at a time is away: sessions that need all three replicas would wait for it.
+	// One node at a time is down, so omit the profiles that would wait for all three replicas.
 	profiles := slices.DeleteFunc(workload.Profiles, func(p workload.Profile) bool { return max(p.R, p.W) == workload.Replicas })
 	l, err := workload.Start(ctx, addrs, workload.Options{
 		Sessions: len(profiles), Profiles: profiles, Think: 20 * time.Millisecond, Timeout: 5 * time.Second, Tries: 1000,
@@ -58,7 +58,7 @@ func run(ctx context.Context, addrs []string, file string) error {
 	return errors.Join(err, write(file, &history.Run{Buckets: workload.Buckets(), Ops: l.Finish()}))
 }
 
-// passing says whether nodes that are restarted, or a busy machine, can be the reason of an error.
+// passing reports whether err is transient: a node restart or a busy machine can cause it.
 func passing(err error) bool {
 	return slices.ContainsFunc([]error{
 		client.ErrUnavailable, client.ErrQuorum, client.ErrOutcomeUnknown, client.ErrOverloaded, client.ErrConnect, context.DeadlineExceeded,

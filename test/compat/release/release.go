@@ -26,7 +26,7 @@ type Release struct {
 var (
 	// First is the oldest release whose formats are supported.
 	First = Release{Name: "3473b90", Commit: "3473b90d1b7d01c8320c93f88b2f0608d2e1e83f"}
-	// Second adds directories of format 2 and archives of format 1.
+	// Second adds data directory format 2 and archive format 1.
 	Second = Release{Name: "29c39ac", Commit: "29c39ac9d18765da5a5ff4195823bcf8d2fa64b5", Linear: true, Archive: true}
 	// All lists the releases, oldest first.
 	All = []Release{First, Second}
@@ -43,8 +43,8 @@ func Each(t *testing.T, test func(*testing.T, Release)) {
 // Testdata returns the path of a file that the release wrote, relative to the test's package.
 func (r Release) Testdata(file string) string { return filepath.Join("testdata", r.Name, file) }
 
-// Need skips a test where the sources in root are no git clone, as in an archive: there is no history to look into. A clone that
-// lacks the release fails the test.
+// Need skips the test if root is not a git clone, such as a source tarball, because the release is
+// extracted from the git history. It fails the test if the clone lacks the release's commit.
 func (r Release) Need(t testing.TB, root string) {
 	t.Helper()
 	if _, err := os.Stat(filepath.Join(root, ".git")); errors.Is(err, fs.ErrNotExist) {
@@ -56,8 +56,8 @@ func (r Release) Need(t testing.TB, root string) {
 	}
 }
 
-// Export writes the sources of the release into a directory that is not there yet. The directories that are named present
-// replace those of the release by the ones in root.
+// Export writes the sources of the release into dir, which must not exist yet. The directories
+// listed in present are replaced with their current versions from root.
 func (r Release) Export(root, dir string, present ...string) error {
 	archive, err := git(root, "archive", "--format=tar", r.Commit)
 	if err != nil {

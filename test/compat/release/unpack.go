@@ -9,7 +9,7 @@ import (
 	"path/filepath"
 )
 
-// Unpack writes the directories and files of a tar archive into a directory.
+// Unpack extracts the regular files of a tar archive into dir.
 func Unpack(archive io.Reader, dir string) error {
 	for files := tar.NewReader(archive); ; {
 		entry, err := files.Next()
@@ -20,7 +20,7 @@ func Unpack(archive io.Reader, dir string) error {
 			return fmt.Errorf("unpack: %w", err)
 		}
 		if entry.Typeflag != tar.TypeReg {
-			continue // directories are made for their files; git adds a header with the commit
+			continue // skip directories, which writeFile creates, and git's commit header
 		}
 		if !filepath.IsLocal(entry.Name) {
 			return fmt.Errorf("unpack: %s lies outside the archive", entry.Name)

@@ -11,8 +11,9 @@ import (
 	"strings"
 )
 
-// api has a line for each exported function, method, field, constant and variable of a package, with its type. Names of parameters
-// are left out: no caller uses them.
+// api returns one line for each exported declaration and struct field of the package in dir. The
+// lines of functions, methods and fields include the type. Parameter names are omitted, because
+// callers do not depend on them.
 func api(dir string) (lines []string, err error) {
 	files, err := filepath.Glob(filepath.Join(dir, "*.go"))
 	if err != nil {
@@ -31,7 +32,7 @@ func api(dir string) (lines []string, err error) {
 	if err != nil {
 		return nil, err
 	}
-	// It leaves out whatever is not exported.
+	// NewFromFiles drops unexported declarations.
 	pkg, err := doc.NewFromFiles(set, parsed, filepath.Base(dir))
 	if err != nil {
 		return nil, err
@@ -43,13 +44,13 @@ func api(dir string) (lines []string, err error) {
 		s.values(t.Consts, t.Vars)
 		s.functions(t.Funcs, t.Methods)
 		for _, spec := range t.Decl.Specs {
-			s.typed(spec.(*ast.TypeSpec)) // the declaration of a type has no others
+			s.typed(spec.(*ast.TypeSpec)) // a type declaration contains only TypeSpecs
 		}
 	}
 	return s.lines, s.err
 }
 
-// surface collects the lines of a package.
+// surface accumulates the API listing of one package.
 type surface struct {
 	name  string
 	lines []string
@@ -95,7 +96,7 @@ func (s *surface) typed(spec *ast.TypeSpec) {
 	fields, ok := spec.Type.(*ast.StructType)
 	switch {
 	case !ok && private(spec.Type):
-		s.add(spec.Name.Name, nil) // callers can't make one by themselves, so it may become something else
+		s.add(spec.Name.Name, nil) // callers cannot construct it, so its definition may change
 	case !ok:
 		s.add(spec.Name.Name, spec.Type)
 	default:
@@ -108,7 +109,7 @@ func (s *surface) typed(spec *ast.TypeSpec) {
 	}
 }
 
-// private says whether a type is made of types that are not exported.
+// private reports whether a type expression contains an unexported name.
 func private(of ast.Expr) (found bool) {
 	ast.Inspect(of, func(n ast.Node) bool {
 		if name, ok := n.(*ast.Ident); ok && !ast.IsExported(name.Name) && !doc.IsPredeclared(name.Name) {
@@ -120,7 +121,7 @@ func private(of ast.Expr) (found bool) {
 	return found
 }
 
-// dropNames leaves only the types of parameters and results in all function types.
+// dropNames removes the parameter and result names from all function types in a syntax tree.
 func dropNames(of ast.Node) {
 	ast.Inspect(of, func(n ast.Node) bool {
 		f, ok := n.(*ast.FuncType)

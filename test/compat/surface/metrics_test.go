@@ -15,16 +15,16 @@ import (
 	"github.com/starling-db/starling/internal/testcluster"
 )
 
-// figure is the name of a metric of ours and its labels, at the beginning of a line.
+// figure matches the name and labels of a Starling metric at the start of a line.
 var (
 	figure = regexp.MustCompile(`(?m)^(starling_\w+)(?:\{([^}]*)\})? `)
 	label  = regexp.MustCompile(`(\w+)="(?:[^"\\]|\\.)*"`)
 )
 
-// rare is shown only by nodes that have come to it, so no test can count on it.
+// rare is a metric that a node exports only after a read repair, so tests cannot rely on it.
 const rare = "starling_read_repairs_total when"
 
-// metricsOf has a line for each metric that some node shows: its name, and the names of its labels.
+// metricsOf returns one line for each metric that any node exports, with its name and label names.
 func metricsOf(t *testing.T, c *testcluster.Cluster) []string {
 	t.Helper()
 	var lines []string
@@ -51,7 +51,8 @@ func metricsOf(t *testing.T, c *testcluster.Cluster) []string {
 
 const nodes = 3
 
-// TestMetrics looks for every metric that nodes of the earlier releases show after a few requests.
+// TestMetrics checks that every metric that an earlier release exports after a few requests still
+// exists, with the same labels.
 func TestMetrics(t *testing.T) {
 	c := testcluster.New(t, testcluster.Options{Nodes: nodes, IgnoreUnrelatedGoroutines: true})
 	use(t, c.Client())
@@ -74,7 +75,7 @@ func TestMetrics(t *testing.T) {
 	})
 }
 
-// use has every node serve requests of each kind.
+// use sends enough puts, gets and deletes that every node serves each kind of request.
 func use(t *testing.T, cl *client.Client) {
 	t.Helper()
 	for i := range 30 {

@@ -56,7 +56,7 @@ func checkSettings(t *testing.T, had string) {
 	}
 }
 
-// settings has a line for each setting of a node, with values of each form.
+// settings returns a name=value line for each node setting. The values cover every value syntax.
 func settings() string {
 	c := config.Default()
 	c.Name, c.Zone, c.Join = "n1", "eu/rack1", []string{"10.0.0.1:7402", "10.0.0.2:7402"}

@@ -51,7 +51,8 @@ func surfaceOf(t *testing.T) []string {
 	return lines
 }
 
-// TestSurface looks for every line that the earlier releases wrote. New ones do no harm.
+// TestSurface checks that the Go API and the wire protocol still have every entry that the earlier
+// releases recorded. Additions are allowed.
 func TestSurface(t *testing.T) {
 	if *write != "" {
 		if err := os.WriteFile(*write, []byte(strings.Join(surfaceOf(t), "\n")+"\n"), 0o644); err != nil {

@@ -9,8 +9,8 @@ import (
 	pb "github.com/starling-db/starling/proto/starling/v1"
 )
 
-// wire has a line for each method, field and enum value of the messages that clients and nodes send, and of those that nodes keep,
-// with all that its encoding depends on.
+// wire returns one line for each RPC, field and enum value in the protobuf schema, with all
+// properties that affect its encoding. The schema includes both transmitted and stored messages.
 func wire() (lines []string) {
 	ours := pb.File_starling_v1_kv_proto.Package()
 	protoregistry.GlobalFiles.RangeFilesByPackage(ours, func(file protoreflect.FileDescriptor) bool {
@@ -26,7 +26,7 @@ func wire() (lines []string) {
 	return lines
 }
 
-// each goes through one of the lists of a descriptor.
+// each returns an iterator over a list of protobuf descriptors.
 func each[T any](list interface {
 	Len() int
 	Get(int) T
