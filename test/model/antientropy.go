@@ -7,7 +7,7 @@ type exchange struct {
 	active        bool
 	next          int
 	process       [2]int
-	lowWatermarks [2]causal.HLC // at the session's start; the synced data covers no more
+	lowWatermarks [2]causal.HLC // captured at the start, because the synced data may not cover later ones
 	round         int           // number of the round that the session counts for, or 0
 }
 

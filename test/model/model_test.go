@@ -15,7 +15,8 @@ var (
 	ruleFlag  = flag.String("rule", "", "the one rule to take away in TestWeakenedRulesAreCaught; empty: each in turn")
 )
 
-// search runs seeds until one finds a violation, and returns it.
+// search runs consecutive seeds until one produces a violation. It returns that seed and its
+// result, which is zero if all seeds pass, and the statistics of all runs.
 func search(r Rules, from, seeds uint64, steps int) (seed uint64, res Result, all Stats) {
 	for seed = from; seed < from+seeds; seed++ {
 		res = Run(r, seed, steps)
@@ -38,7 +39,8 @@ func explain(r Rules, seed uint64, steps int) string {
 	return strings.Join(Explain(r, seed, steps), "\n")
 }
 
-// TestSafe runs the model with all rules. The counts show that the runs did what they are about.
+// TestSafe checks that the model has no violations with all rules enabled, and that the runs
+// exercised every kind of event in Stats.
 func TestSafe(t *testing.T) {
 	long.Test(t)
 	t.Parallel()
@@ -57,8 +59,8 @@ func TestSafe(t *testing.T) {
 	}
 }
 
-// weakenings says for each rule that is caught from which seed on to look, and how many seeds to try. The
-// seeds are only there to save time: any range will do that is long enough.
+// weakenings lists the rules whose removal random schedules detect, with the first seed and the
+// number of seeds to try. The ranges only save time: any sufficiently long range works.
 var weakenings = []struct {
 	rule     string
 	from, of uint64
@@ -96,10 +98,11 @@ var weakenings = []struct {
 	{"FloorRefutes", 0, 200},
 }
 
-// told are the rules whose weakening random steps come upon too seldom: story_test.go has them.
+// told lists the rules whose removal random schedules detect too rarely. The scripted scenarios in
+// scenario_test.go cover them.
 var told = []string{"RebuildingDenies", "VoidOnRestart", "PurgeMargin", "AttestSurvives"}
 
-// redundant are the rules that the others make up for.
+// redundant maps each rule that the other rules make unnecessary to an explanation.
 var redundant = map[string]string{
 	"RebuildingAbstains": `a round ends only after every pair of owners was exchanged whole, since the last attestation
 and by the processes that attested. That is just what ends an owner's rebuilding: when the round ends it rebuilds no
@@ -109,7 +112,7 @@ good to have: it spares rounds that wait, and without AllPairs or LowestFloorPur
 when it started. The product hears only from those that it can reach then, so it looks again at the end.`,
 }
 
-// TestWeakenedRulesAreCaught takes the rules away one at a time.
+// TestWeakenedRulesAreCaught disables one rule at a time and expects a violation.
 func TestWeakenedRulesAreCaught(t *testing.T) {
 	t.Parallel()
 	known := map[string]bool{}

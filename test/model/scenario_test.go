@@ -6,8 +6,8 @@ import (
 )
 
 // runScenario runs a scripted scenario: one that random schedules rarely reach, or a regression
-// that must not depend on a seed. It must pass with all rules. If rule is set, it must also give
-// the result named by without when that rule is disabled.
+// that must not depend on a seed. It must pass with all rules enabled. If rule is set, the scenario
+// also runs with that rule disabled, and must then produce the kind of violation given in without.
 func runScenario(t *testing.T, rule, without string, story func(w *world)) {
 	t.Helper()
 	type variant struct {
@@ -34,7 +34,7 @@ func runScenario(t *testing.T, rule, without string, story func(w *world)) {
 
 func (w *world) lastToken(item int) token { return w.tokens[item][len(w.tokens[item])-1] }
 
-// nextRound is a round that all take part in and hear of.
+// nextRound runs a complete watermark round and delivers its result to all owners.
 func (w *world) nextRound() {
 	w.wholeRound(0)
 	for i := range numNodes {
@@ -42,9 +42,11 @@ func (w *world) nextRound() {
 	}
 }
 
-// TestLateRepairWhileRebuilding: C gets its old disk back and pulls A and B, item by item. When it has
-// pulled the first item from both, a repair arrives that was sent before the value was deleted. The
-// sources' floors would drop it, but C has none yet, and will have one in a moment.
+// TestLateRepairWhileRebuilding checks that a delayed read repair cannot resurrect a value on a
+// rebuilding owner. C's disk is rolled back, and C rebuilds from A and B item by item. After it has
+// synced the first item from both, a repair arrives that was sent before the value was deleted. The
+// watermarks of A and B would drop the value, but C has no low watermark yet and is about to adopt
+// theirs.
 func TestLateRepairWhileRebuilding(t *testing.T) {
 	t.Parallel()
 	runScenario(t, "RebuildingDenies", "revived", func(w *world) {
@@ -75,8 +77,9 @@ func TestLateRepairWhileRebuilding(t *testing.T) {
 	})
 }
 
-// TestRetryAfterPurge: two rounds in quick succession let a tombstone go while a retry of what it deleted
-// may still be minted. Nobody remembers the request id, and the new dot is above every floor.
+// TestRetryAfterPurge checks that a retry cannot resurrect a deleted write. Without the GC margin,
+// two rounds in quick succession collect the tombstone within the write's retry window. No replica
+// then remembers the request ID, and the retry's new dot is above every low watermark.
 func TestRetryAfterPurge(t *testing.T) {
 	t.Parallel()
 	runScenario(t, "PurgeMargin", "revived", func(w *world) {
@@ -100,10 +103,11 @@ func TestRetryAfterPurge(t *testing.T) {
 	})
 }
 
-// TestRestartBeforeRaise: a fallback's write is still on its way when a round passes it by, for B's clock is far
-// ahead, all guardians having promised to refuse it. C restarts after the round has committed and before it has
-// raised its floor. If the promise did not outlive its process, C takes the write and acknowledges it, and the
-// floors of the others say that they have it.
+// TestRestartBeforeRaise checks that a closed timestamp survives a restart. B's clock is far ahead,
+// so its round closes a timestamp on all nodes above a fallback's write that is still in flight. C
+// restarts after the round commits but before it raises its low watermark. If C forgot the closed
+// timestamp, it would acknowledge the write, and the other owners' low watermarks would cover a
+// write that they lack.
 func TestRestartBeforeRaise(t *testing.T) {
 	t.Parallel()
 	runScenario(t, "AttestSurvives", "untrue", func(w *world) {
@@ -127,9 +131,10 @@ func TestRestartBeforeRaise(t *testing.T) {
 	})
 }
 
-// TestAllRestartBeforeRaise: all owners restart between the end of a round and their raising of floors.
-// Who did not take part with this process must not raise, so none has the watermark for a floor, and
-// none can take it from another. If only owners that have it could attest, no round would ever end again.
+// TestAllRestartBeforeRaise restarts all owners after a round commits but before they raise their
+// low watermarks. Only a process that took part in the round may raise its own, so no owner reaches
+// the watermark or can adopt it from a peer. If lagging owners could not close timestamps, no round
+// would ever commit again.
 func TestAllRestartBeforeRaise(t *testing.T) {
 	t.Parallel()
 	runScenario(t, "AnyFloorAttests", "stuck", func(w *world) {
@@ -146,8 +151,10 @@ func TestAllRestartBeforeRaise(t *testing.T) {
 	})
 }
 
-// TestExchangeBeforeAttest: A's clock is far behind. It takes a write below T after its exchanges and before
-// it attests, and nobody else has it when the others raise their floors above.
+// TestExchangeBeforeAttest checks that anti-entropy counts for a round only after all nodes have
+// closed its timestamp T. A, whose clock lags, accepts a write below T after anti-entropy but
+// before closing T. If the round committed, the other owners would raise their low watermarks above
+// a write that they lack.
 func TestExchangeBeforeAttest(t *testing.T) {
 	t.Parallel()
 	runScenario(t, "ExchangeAfterAttest", "untrue", func(w *world) {
@@ -170,8 +177,9 @@ func TestExchangeBeforeAttest(t *testing.T) {
 	})
 }
 
-// TestRestartInRound: B gives A a write and loses its own copy, which was never synced, before it is exchanged
-// with C. All pairs were exchanged, and yet C lacks the write when it raises its floor.
+// TestRestartInRound checks that a participant's restart aborts the round. B sends a write to A,
+// then loses its unsynced copy in a crash before its anti-entropy session with C. All pairs have
+// then completed anti-entropy, but C would raise its low watermark without having the write.
 func TestRestartInRound(t *testing.T) {
 	t.Parallel()
 	runScenario(t, "VoidOnRestart", "untrue", func(w *world) {
@@ -197,8 +205,9 @@ func TestRestartInRound(t *testing.T) {
 	})
 }
 
-// TestOldActor: B loses a write that it has sent to A, and goes on with the same actor. Who has then seen its
-// next write is taken to have seen the lost one too.
+// TestOldActor checks that a restarted node needs a new actor ID. B crashes and loses a write that
+// it has sent to A. If B reused its actor, a causal context for its next write would also cover the
+// lost write, which the client never saw.
 func TestOldActor(t *testing.T) {
 	t.Parallel()
 	runScenario(t, "FreshActors", "lost", func(w *world) {
@@ -216,10 +225,11 @@ func TestOldActor(t *testing.T) {
 	})
 }
 
-// TestLateRepairAcrossRound: a read merges an owner's copy with a fallback's, where a write that nobody
-// acknowledged has replaced an old one. The fallback is lost, and with it the write; a round passes it by.
-// Then the repair of that read arrives. If both floors dropped what the other side lacks, as was once the rule,
-// A's would drop the new write and the repair's the old one.
+// TestLateRepairAcrossRound delays a read repair until after a round. The read merges an owner's
+// copy with that of a fallback, on which an unacknowledged write has superseded the old version.
+// The fallback is wiped, which loses the write, and a round advances the watermark past it. Then
+// the repair arrives. If each side's low watermark dropped the versions that this side lacks, as an
+// earlier rule did, A's would drop the new write and the repair's would drop the old one.
 func TestLateRepairAcrossRound(t *testing.T) {
 	t.Parallel()
 	runScenario(t, "", "", func(w *world) {
@@ -227,7 +237,7 @@ func TestLateRepairAcrossRound(t *testing.T) {
 		w.now += maxRequestTime + 1
 		w.nextRound()
 		w.read(0, 1<<0, false)
-		w.mode.quorum = 3 // nobody acknowledges it
+		w.mode.quorum = 3 // so that the next write is never acknowledged
 		w.newPut(4, 0, w.lastToken(0), false, 0b110)
 		w.read(0, 1<<0|1<<4, true)
 		repair := w.messages[len(w.messages)-1]
