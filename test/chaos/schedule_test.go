@@ -23,7 +23,7 @@ func TestScheduleIsAFunctionOfItsPlan(t *testing.T) {
 	}
 }
 
-// TestSchedule holds the schedules of many seeds to what is promised of them.
+// TestSchedule checks the spacing, durations, targets and mix of the faults for many seeds.
 func TestSchedule(t *testing.T) {
 	for seed := range uint64(200) {
 		p := plan(seed, 10*time.Minute)
@@ -112,7 +112,8 @@ func TestEventString(t *testing.T) {
 	}
 }
 
-// At most one copy of an item is spoiled at a time, and all kinds come up all the same.
+// Faults that corrupt disks must be at least corruptionGap apart, so that at most one replica of an
+// item is corrupt at a time. Every kind of fault must still get its share of the schedule.
 func TestSpoiledDisksKeepApart(t *testing.T) {
 	for seed := range uint64(200) {
 		p := plan(seed, 10*time.Minute)

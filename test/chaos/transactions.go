@@ -30,7 +30,7 @@ const (
 	indexCheckTimeout = 3 * time.Second
 )
 
-// instrumented is a cluster whose nodes expose their transactions.
+// instrumented is a cluster whose nodes can be inspected, and killed after a transaction step.
 type instrumented interface {
 	Cluster
 	// KillAfter makes a node kill itself after a step, and waits until it has or until ctx ends.
@@ -80,8 +80,8 @@ func (l *transactionLoad) close() {
 	}
 }
 
-// run runs the workload until ctx ends, and returns the number of kills. A run that corrupts disks
-// has none, because its faults need exclusive control of a process.
+// run runs the workload until ctx ends, and returns the number of coordinators killed. A run that
+// corrupts disks kills none, because its faults need exclusive control of a process.
 func (l *transactionLoad) run(ctx context.Context, in *injector) (kills int) {
 	if l == nil {
 		return 0

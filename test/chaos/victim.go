@@ -32,8 +32,8 @@ type victim struct {
 	// diskChangedAt is when the disk faults last changed.
 	diskChangedAt time.Time
 	faults        []string
-	// killAfter is the current setting. wasArmed reports that this process has ever had one, because
-	// the process may act on a setting until it reads the next.
+	// killAfter is the current Settings.KillAfter. wasArmed reports whether it was ever set for
+	// this process, which may still act on an old setting until it reads the next.
 	killAfter    transaction.ProtocolStep
 	wasArmed     bool
 	numStepKills atomic.Int64

@@ -19,7 +19,7 @@ func TestStaleReadsDuringOwnerChanges(t *testing.T) {
 		w, r            int
 		writeAt, readAt time.Duration // in seconds; each operation takes 1 s
 		defaults        [2]int        // R and W
-		partition       string        // that changes owners; empty: the item's
+		partition       string        // partition key that changes owners; defaults to the item's
 		want            bool
 	}{
 		{name: "quorums during the change", w: 2, r: 2, writeAt: 5, readAt: 15, want: stale},

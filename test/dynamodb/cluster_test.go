@@ -96,7 +96,7 @@ func (c *cluster) ResolveEndpoint(context.Context, dynamodb.EndpointParameters) 
 	return endpoints.Endpoint{URI: c.endpoints[c.requests.Add(1)%uint64(len(c.endpoints))]}, nil
 }
 
-// accessKey is a static credentials provider. It has the JSON form of starling user key.
+// accessKey is a static credentials provider. It is decoded from the output of `starling user key`.
 type accessKey struct {
 	ID     string `json:"access_key_id"`
 	Secret string `json:"secret_access_key"`

@@ -137,7 +137,8 @@ func str(s string) types.AttributeValue { return &types.AttributeValueMemberS{Va
 
 func number(n int) types.AttributeValue { return &types.AttributeValueMemberN{Value: strconv.Itoa(n)} }
 
-// intValue returns the value of an integer attribute, 0 if it is absent, or -1 if it is no integer.
+// intValue returns the value of an integer attribute, 0 if it is absent, or -1 if it is not an
+// integer.
 func intValue(v types.AttributeValue) (n int) {
 	if attributevalue.Unmarshal(v, &n) != nil {
 		return -1

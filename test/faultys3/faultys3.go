@@ -124,7 +124,8 @@ func (s *Server) next(r *http.Request) (f Fault) {
 	return f
 }
 
-// serve ignores write errors, which only mean that the client has gone.
+// serve handles a request to the proxy. It ignores write errors, which only mean that the client
+// has disconnected.
 func (s *Server) serve(w http.ResponseWriter, r *http.Request) {
 	switch fault := s.next(r); fault {
 	case SlowDown:
@@ -168,14 +169,14 @@ func (s *Server) forward(w http.ResponseWriter, r *http.Request, fault Fault) {
 	}
 	half := resp.ContentLength / 2
 	if resp.ContentLength < 0 {
-		half = 1 << 10 // net/http omits the length only of bodies that are larger
+		half = 1 << 10 // net/http omits Content-Length only for larger bodies
 	}
 	_, _ = io.CopyN(w, resp.Body, half)
 	_ = http.NewResponseController(w).Flush()
 	abort(r, fault)
 }
 
-// abort closes the connection, for Stall only after the client has given up.
+// abort closes the connection. For Stall, it first waits until the client cancels the request.
 func abort(r *http.Request, fault Fault) {
 	if fault == Stall {
 		<-r.Context().Done()

@@ -14,8 +14,8 @@ import (
 	"github.com/starling-db/starling/test/workload"
 )
 
-// TestLoad runs the workload while a node is lost. The history must be linearizable, and must fail
-// the check once a write's record is altered.
+// TestLoad runs the workload while a node crashes and restarts. The history must be linearizable,
+// and must fail the check once the recorded counter values are altered.
 func TestLoad(t *testing.T) {
 	long.Test(t)
 	c := testcluster.New(t, testcluster.Options{Nodes: 3})

@@ -9,8 +9,8 @@ import (
 	"github.com/starling-db/starling/client"
 )
 
-// Activity returns a wavy load with a gap, in which some nodes have no history for the first
-// intervals. Nodes that are not alive are missing.
+// Activity returns an oscillating load with a gap. Some nodes have no history for the first
+// intervals, and nodes that are not alive are reported as missing.
 func (c *Cluster) Activity(
 	_ context.Context, scope client.ActivityScope, _ ...client.CallOption,
 ) (*client.Activity, error) {

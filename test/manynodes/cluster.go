@@ -20,7 +20,7 @@ type Cluster struct {
 	versions []client.Version
 }
 
-// Now is the time in the cluster.
+// Now returns the cluster's fixed time.
 func (c *Cluster) Now() time.Time { return c.now }
 
 // New returns a fake cluster that is rebalancing for a joining node.
@@ -87,7 +87,7 @@ func fakeNode(i int, m ring.Member) client.NodeStatus {
 	return n
 }
 
-// Names are the names of all nodes.
+// Names returns the names of all nodes.
 func (c *Cluster) Names() (names []string) {
 	for _, n := range c.nodes {
 		names = append(names, n.Name)
@@ -114,7 +114,7 @@ func (c *Cluster) Status(context.Context, ...client.CallOption) (*client.Status,
 	return s, nil
 }
 
-// Ring is the whole ring.
+// Ring returns the current epoch with all nodes and buckets.
 func (c *Cluster) Ring(ctx context.Context, _ ...client.CallOption) (*client.Ring, error) {
 	buckets, err := c.ListBuckets(ctx)
 	r := &client.Ring{Number: c.epoch.Number, Epoch: c.epoch, Buckets: buckets, Time: c.now}
@@ -156,7 +156,7 @@ func (c *Cluster) DescribeRing(context.Context, ...client.CallOption) (*client.R
 	return d, nil
 }
 
-// PlanChanges has a row for each node.
+// PlanChanges returns a plan with one entry per node.
 func (c *Cluster) PlanChanges(context.Context, ...client.CallOption) (*client.RingPlan, error) {
 	p := &client.RingPlan{
 		ID: "6f0c3f2a9d3b7e11", PartitionsBefore: c.epoch.Partitions(), Partitions: c.epoch.Partitions(),

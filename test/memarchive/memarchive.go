@@ -57,7 +57,7 @@ func (p *Backend) Change(name string, f func([]byte) []byte) {
 	}
 }
 
-// Clone is a copy of all objects as they are.
+// Clone returns a snapshot of all objects, without the failure hook.
 func (p *Backend) Clone() *Backend {
 	p.mu.Lock()
 	defer p.mu.Unlock()

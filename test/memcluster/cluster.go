@@ -37,14 +37,14 @@ type Cluster struct {
 	liveness map[string]pb.Liveness
 }
 
-// Start starts a cluster of n nodes, and waits until all of them take requests. It stops with the test. Outside a bubble that takes ten
-// seconds.
+// Start starts a cluster of n nodes and waits until all are ready. The cluster stops when the test
+// ends. Outside a synctest bubble, stopping a multi-node cluster takes ten seconds.
 func Start(t testing.TB, n int) *Cluster {
 	t.Helper()
 	return StartIn(t, slices.Repeat([]string{"default"}, n)...)
 }
 
-// StartIn is Start with a node in each of the zones.
+// StartIn is like Start, but starts one node for each of the given zones.
 func StartIn(t testing.TB, zones ...string) *Cluster {
 	t.Helper()
 	return StartWith(t, func(*config.Config) {}, zones...)
@@ -179,8 +179,8 @@ func (c *Cluster) Dial(ctx context.Context, addr string) (net.Conn, error) {
 	return p.DialContext(ctx)
 }
 
-// DialDirect is like Dial but bypasses the proxy in front of the node, which drops gRPC metadata.
-// Intercept, After and Calls do not see such connections.
+// DialDirect is like Dial but bypasses the node's proxy, which drops gRPC metadata. Intercept,
+// InterceptReplies and Calls do not see such connections.
 func (c *Cluster) DialDirect(ctx context.Context, addr string) (net.Conn, error) {
 	return c.Dial(ctx, directPrefix+addr)
 }
@@ -197,7 +197,7 @@ func (c *Cluster) stop() {
 	}
 }
 
-// Addrs are the addresses of all nodes.
+// Addrs returns the client addresses of all nodes.
 func (c *Cluster) Addrs() (addrs []string) {
 	for _, n := range c.Nodes {
 		addrs = append(addrs, n.Addr)
@@ -236,7 +236,7 @@ func (c *Cluster) InterceptReplies(f Intercept) {
 	}
 }
 
-// SetClock puts the clocks of all nodes ahead of the test's.
+// SetClock sets the offset of all node clocks from the test's clock.
 func (c *Cluster) SetClock(ahead time.Duration) { c.skew.Store(int64(ahead)) }
 
 // SetLiveness overrides the liveness that all nodes report for the named node.

@@ -22,8 +22,9 @@ import (
 	pb "github.com/starling-db/starling/proto/starling/v1"
 )
 
-// Intercept sees a request before the node does, or a reply before the client does, and may change it. An error goes to the client
-// instead. It may block until ctx ends.
+// Intercept is a hook that may inspect or modify a request before the node receives it, or a reply
+// before the client does. If it returns an error, the client receives that error instead. It may
+// block until ctx is done.
 type Intercept func(ctx context.Context, method string, message any) error
 
 // Node is a real node behind a gRPC proxy, which intercepts client requests and replies.
@@ -44,7 +45,7 @@ type Node struct {
 // Real returns the node behind the interceptors.
 func (n *Node) Real() *node.Node { return n.real }
 
-// Stop kills the node. It may be called again.
+// Stop kills the node. It is idempotent.
 func (n *Node) Stop() {
 	n.proxy.Stop()
 	n.serving.Wait()

@@ -47,8 +47,8 @@ const (
 )
 
 // honored lists, for every method that takes a CallOption, the options that it honors besides
-// Timeout. It must reject all others. An option with a "~" asks for something that the call does
-// anyway. A method without an entry for its type shares the entry of its namesake.
+// Timeout. It must reject all others. A "~" marks an option that requests behavior that the call
+// already has. A method without a Type.Method entry uses the entry for its unqualified name.
 var honored = map[string]string{
 	"Get":         inSession + oneGet,
 	"BatchGet":    oneGet,
@@ -265,7 +265,7 @@ func newMatrix(t *testing.T, configure func(*config.Config)) *matrix {
 	if err != nil {
 		t.Fatal(err)
 	}
-	t.Cleanup(func() { _ = c.Close() }) // it never fails
+	t.Cleanup(func() { _ = c.Close() }) // never fails
 	m := &matrix{t: t, cluster: cluster, client: c}
 	if err := m.client.SetArchiving(t.Context(), true); err != nil {
 		t.Fatal(err)

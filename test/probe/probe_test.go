@@ -11,7 +11,8 @@ import (
 	"github.com/starling-db/starling/internal/spawn"
 )
 
-// Nobody waits any longer for a server that has ended, and its log tells why it has.
+// Await must return as soon as a server exits, and both its error and CrashReport must include the
+// panic from the server's log.
 func TestCrashed(t *testing.T) {
 	dir := t.TempDir()
 	binary := filepath.Join(dir, "server")

@@ -15,7 +15,8 @@ import (
 	"github.com/starling-db/starling/test/long"
 )
 
-// TestBackupByHand makes the first backup as docs/operate/backup.md says, and restores from it.
+// TestBackupByHand enables backups with the commands in docs/operate/backup.md, and restores a
+// dropped bucket.
 func TestBackupByHand(t *testing.T) {
 	long.Test(t)
 	out := withFirstBackup(t, `
@@ -33,8 +34,8 @@ starling get tea -b carts
 	}
 }
 
-// withFirstBackup starts a node with backups as docs/operate/backup.md says, runs shell commands,
-// and returns what was written to stdout.
+// withFirstBackup starts a node and enables backups with the commands in docs/operate/backup.md. It
+// then runs the given shell commands, and returns the stdout of the whole script.
 func withFirstBackup(t *testing.T, commands string) string {
 	binary, err := Binary()
 	if err != nil {
@@ -52,7 +53,7 @@ func withFirstBackup(t *testing.T, commands string) string {
 	if err := os.Symlink(binary, filepath.Join(dir, "starling")); err != nil {
 		t.Fatal(err)
 	}
-	script := "set -e\n" + strings.TrimSuffix(blocks[0], "\n") + " 2> log &\ntrap 'kill $!; wait' EXIT\n" + // in another terminal
+	script := "set -e\n" + strings.TrimSuffix(blocks[0], "\n") + " 2> log &\ntrap 'kill $!; wait' EXIT\n" + // run the server in the background
 		"starling health --addr $STARLING_ADDR --wait 30s\n" + blocks[1] + commands
 	ctx, cancel := context.WithTimeout(t.Context(), 2*time.Minute)
 	defer cancel()

@@ -20,8 +20,10 @@ import (
 	"github.com/starling-db/starling/test/workload"
 )
 
-// TestChangeOfCA gives a cluster another CA under load, as docs/operate/security.md says. No call fails, no node is taken for dead, and in the end a certificate of
-// the old CA opens nothing: not even the connection goes on that was made with it before. One node never has the CA's key, but a join token.
+// TestChangeOfCA rotates a cluster's CA under load, following docs/operate/security.md. No request
+// may fail and no node may be marked dead. Afterward, certificates from the old CA must be
+// rejected, even on established connections. One node never has the CA key and uses join tokens
+// instead.
 func TestChangeOfCA(t *testing.T) {
 	long.Test(t)
 	c := prepare(t, Options{Nodes: 3})
@@ -33,7 +35,7 @@ func TestChangeOfCA(t *testing.T) {
 		} else {
 			dirs = append(dirs, c.token(old, c.Node(i).Name))
 		}
-		c.Node(i).Args = append(c.Node(i).Args, "--certs", dirs[i], "--client-tls", "accept") // probes speak no TLS
+		c.Node(i).Args = append(c.Node(i).Args, "--certs", dirs[i], "--client-tls", "accept") // probes do not use TLS
 	}
 	c.Restart(c.All()...)
 	c.WaitReady()
@@ -47,7 +49,7 @@ func TestChangeOfCA(t *testing.T) {
 	_, err := stolen.Ring(t.Context())
 	must(t, err)
 
-	shown := func() (string, error) { // by which CA all nodes have their certificates
+	shown := func() (string, error) { // succeeds if the nodes' certificates are from the new CA
 		return c.starling("health", "--addr", strings.Join(probe.ClientAddrs(c.Servers), ","), "--cert-dir", next)
 	}
 	for i, step := range []func(dir string){
@@ -76,7 +78,7 @@ func TestChangeOfCA(t *testing.T) {
 			must(t, node.Signal(syscall.SIGHUP))
 			c.Within(WaitTimeout, node.Name+" reads its certificates",
 				func() bool { return strings.Count(node.ReadLog(), line) > had })
-			time.Sleep(time.Second) // of load on nodes whose certificates differ
+			time.Sleep(time.Second) // run the workload while the nodes have mixed certificates
 		}
 		if out, err := shown(); (err == nil) != (i > 0) {
 			t.Errorf("step %d: nodes have certificates of the new CA: %v, %s", i+1, err, out)
@@ -108,7 +110,7 @@ func TestChangeOfCA(t *testing.T) {
 	checkHistory(t, run)
 	t.Log(history.Summarize(run))
 
-	must(t, os.Remove(filepath.Join(dirs[2], "join.token"))) // the node has kept what it got by it
+	must(t, os.Remove(filepath.Join(dirs[2], "join.token"))) // the node has stored its certificate
 	c.Terminate(WaitTimeout, 2)
 	c.Restart(2)
 	c.WaitReady()
@@ -127,7 +129,8 @@ func TestChangeOfCA(t *testing.T) {
 	}
 }
 
-// token returns a new directory that has nothing but a join token for a node, which the first two nodes can redeem.
+// token returns a new directory that contains only a join token for the named node. The token can
+// be redeemed at either of the first two nodes.
 func (c *Cluster) token(certs, node string) string {
 	c.t.Helper()
 	dir := c.t.TempDir()
@@ -135,7 +138,7 @@ func (c *Cluster) token(certs, node string) string {
 	if err != nil {
 		c.t.Fatalf("make a token: %v: %s", err, token)
 	}
-	token, _, _ = strings.Cut(token, "\n") // a hint follows that it is for this machine alone
+	token, _, _ = strings.Cut(token, "\n") // drop the note that the token works only on this machine
 	if err := os.WriteFile(filepath.Join(dir, "join.token"), []byte(token), 0o600); err != nil {
 		c.t.Fatal(err)
 	}
@@ -149,7 +152,7 @@ func withTLS(t *testing.T, dir string) client.Option {
 	return client.WithTLS(security)
 }
 
-// copyOf is a new directory with some of the files of another.
+// copyOf copies the named files from dir into a new temporary directory, which it returns.
 func copyOf(t *testing.T, dir string, files ...string) string {
 	t.Helper()
 	to := t.TempDir()

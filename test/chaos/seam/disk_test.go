@@ -9,7 +9,7 @@ import (
 	"github.com/cockroachdb/pebble/v2/vfs"
 )
 
-// create makes a file on a disk with seams.
+// create creates a file in fs and closes it when the test ends.
 func create(t *testing.T, fs vfs.FS, name string) vfs.File {
 	t.Helper()
 	f, err := fs.Create(name, vfs.WriteCategoryUnspecified)

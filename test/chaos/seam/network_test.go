@@ -13,10 +13,11 @@ import (
 	"github.com/hashicorp/memberlist"
 )
 
-// soon is how long something that is held back is waited for.
+// soon is how long a test waits to confirm that traffic is blocked.
 const soon = 30 * time.Millisecond
 
-// patience is how long something is waited for: what must come may be late, for the machine may be busy.
+// patience returns the timeout for an event. It is generous if the event is expected, because the
+// machine may be busy.
 func patience(comes bool) time.Duration {
 	if comes {
 		return time.Minute
@@ -24,7 +25,7 @@ func patience(comes bool) time.Duration {
 	return soon
 }
 
-// pair connects through seams to a listener of its own.
+// pair dials a new loopback listener through s, and returns both ends and the listener's address.
 func pair(t *testing.T, s *Seams) (near, far net.Conn, addr string) {
 	t.Helper()
 	l, err := net.Listen("tcp", "127.0.0.1:0")
@@ -44,7 +45,7 @@ func pair(t *testing.T, s *Seams) (near, far net.Conn, addr string) {
 	return near, far, addr
 }
 
-// hears says whether data arrives at a connection, as it is expected to or not.
+// hears reports whether a byte arrives on c. expected only selects the timeout.
 func hears(t *testing.T, c net.Conn, expected bool) bool {
 	t.Helper()
 	if err := c.SetReadDeadline(time.Now().Add(patience(expected))); err != nil {
@@ -95,7 +96,8 @@ func TestOneDirectionIsCut(t *testing.T) {
 	}
 }
 
-// TestReadUnderWayIsHeldBack cuts while somebody reads already.
+// TestReadUnderWayIsHeldBack checks that a Read that is already blocked when the link is cut
+// returns no data until the link heals.
 func TestReadUnderWayIsHeldBack(t *testing.T) {
 	s := New()
 	near, far, addr := pair(t, s)
@@ -150,7 +152,7 @@ func TestWaitingEnds(t *testing.T) {
 	}
 }
 
-// packets is a transport of gossip that counts.
+// packets is a gossip transport that counts packets instead of sending them.
 type packets struct {
 	memberlist.Transport
 	sent int
@@ -178,7 +180,7 @@ func TestGossipIsCut(t *testing.T) {
 	}{
 		{"sound", Settings{}, true, true},
 		{"out", Settings{Out: []string{addr}}, false, false},
-		{"in", Settings{In: []string{addr}}, true, false}, // whoever sends drops the packets
+		{"in", Settings{In: []string{addr}}, true, false}, // only the sending side drops packets
 		{"healed", Settings{}, true, true},
 	} {
 		s.Set(c.now)

@@ -11,14 +11,14 @@ import (
 
 var key = history.Key{Bucket: "b", Partition: "p"}
 
-// id makes the request id of a write: n, in the last byte, makes it unique.
+// id returns the request ID of write n.
 func id(n byte) causal.RequestID { return causal.RequestID{6: 0x70, 8: 0x80, 15: n} }
 
 func dot(actor causal.Actor, ms int64) causal.Dot {
 	return causal.Dot{Actor: actor, HLC: causal.NewHLC(ms, 0)}
 }
 
-// write is an acknowledged put; saw lists the numbers of the writes in its context.
+// write returns an acknowledged put. saw lists the numbers of the writes in its causal context.
 func write(n byte, d causal.Dot, saw ...byte) history.Op {
 	op := history.Op{
 		Index: int(n), Kind: history.Put, Key: key, Start: time.Duration(n) * time.Second, End: time.Duration(n)*time.Second + 1,
@@ -40,7 +40,7 @@ func TestCheck(t *testing.T) {
 		name string
 		last history.Op
 		past causal.Past
-		want string // of the violation; empty: none
+		want string // substring of the violation, or empty for none
 	}{
 		{"covers only observed writes", third, causal.NewPast([]causal.Dot{dot(7, 10)}, []causal.RequestID{id(1)}), ""},
 		{"covers a sibling by dot", third, causal.NewPast([]causal.Dot{dot(7, 10), dot(8, 20)}, nil), "had not seen"},
@@ -74,7 +74,7 @@ func TestClosed(t *testing.T) {
 	for _, c := range []struct {
 		name     string
 		versions []history.Version
-		want     string // of the violation; empty: none
+		want     string // substring of the violation, or empty for none
 	}{
 		{"only the first write", shown(first), ""},
 		{"both writes of one actor", shown(first, third), ""},

@@ -13,7 +13,7 @@ import (
 // oracle computes the cover relations by brute force.
 type oracle struct {
 	it *item.Item
-	// may[a][b]: a may cover b; must[a][b]: it certainly does.
+	// may[a][b] holds if write a may cover write b, and must[a][b] if it certainly does.
 	may, must relation
 }
 
@@ -30,7 +30,7 @@ func newRelation(n int, holds func(a, b int) bool) relation {
 	return r
 }
 
-// closed is the transitive closure.
+// closed computes the transitive closure of r in place and returns it.
 func (r relation) closed() relation {
 	for k := range r {
 		for a := range r {
@@ -109,7 +109,8 @@ func TestAgainstOracle(t *testing.T) {
 				wantFound := slices.ContainsFunc(from, func(a int) bool {
 					return slices.ContainsFunc(from, func(b int) bool { return o.must[a][b] })
 				})
-				// Overlap may miss a version that is covered only through a delete without a context.
+				// FindCovered may miss a version that is covered only through a delete without a
+				// context.
 				if found && !slices.ContainsFunc(from, func(a int) bool { return o.must[a][p] }) {
 					t.Fatalf("seed %d, %v: Overlap(%v) = %d", seed, it.Key, from, p)
 				}
@@ -133,7 +134,7 @@ func TestAgainstOracle(t *testing.T) {
 	}
 }
 
-// marked compares what a Marker covers with the oracle.
+// marked checks the CertainCoverage of a random set of writes against the oracle.
 func marked(t *testing.T, it *item.Item, o *oracle, rng *rand.Rand) {
 	t.Helper()
 	m, added := it.NewCertainCoverage(), pick(rng, len(it.Writes), 4)

@@ -48,7 +48,7 @@ func TestCheck(t *testing.T) {
 		}},
 		{Name: "deleted", Build: func(s *historytest.Builder) { s.Put("a"); s.Delete("d"); s.SetFinalState("d") }},
 		{Name: "deleted by a late duplicate of a delete", Build: func(s *historytest.Builder) {
-			d := s.Delete("d") // the client may have asked a second node meanwhile
+			d := s.Delete("d") // slow enough that the client may have hedged to a second node
 			d.Start = d.End - 120*time.Millisecond
 			s.Put("a")
 			s.SetFinalState("d").Copies = nil

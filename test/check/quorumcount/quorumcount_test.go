@@ -13,7 +13,7 @@ func TestCheck(t *testing.T) {
 	for _, c := range []struct {
 		name string
 		op   history.Op
-		want string // of the violation; empty: none
+		want string // substring of the violation, or empty for none
 	}{
 		{"a quorum", history.Op{Quorum: 2, Acks: 2, AckedBy: []history.Ack{owner("a"), owner("b")}}, ""},
 		{"a fallback", history.Op{Quorum: 2, Acks: 2, Fallbacks: 1, AckedBy: []history.Ack{owner("a"), fallback("d")}}, ""},

@@ -57,7 +57,7 @@ func TestCheck(t *testing.T) {
 			Edit: func(run *history.Run) { run.Crashes = 1 }},
 		{Name: "last write wins", Policy: history.LWW, Build: func(s *historytest.Builder) {
 			s.Put("a")
-			s.Put("b").Dot.HLC = 50 // by a clock that is behind
+			s.Put("b").Dot.HLC = 50 // the coordinator's clock lags
 			s.Read("a")
 			s.Delete("d")
 			s.Read()

@@ -140,8 +140,9 @@ func returnsWrite(read *history.Op, id history.WriteID) bool {
 	return slices.ContainsFunc(read.Versions, func(v history.Version) bool { return v.Write == id })
 }
 
-// checkDeletedValues checks that no value returns to a session after the session has found the
-// item deleted. checkDependencies cannot detect this, because such a read shows no tombstone.
+// checkDeletedValues checks that a value does not reappear in a session after the session has found
+// the item deleted. checkDependencies cannot detect this, because an empty read returns no
+// tombstone.
 func (c *tokenChecker) checkDeletedValues(it *item.Item, ops []*history.Op) {
 	for p, w := range it.Writes {
 		// Each attempt of a delete without a context reads the item again. The attempt with the
