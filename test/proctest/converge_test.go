@@ -24,14 +24,15 @@ import (
 
 var convergeFlag = flag.Int("converge-items", 2000, "how many items of 1 KiB TestConvergence stores on each of three replicas")
 
-// askEvery is how often nodes are asked how far they are.
+// askEvery is the interval at which repair progress is polled.
 const askEvery = time.Second
 
-// convergeBound is how long replicas may take to be alike again when one has lost every hundredth item.
+// convergeBound is the time limit for convergence after one replica loses 1% of its items.
 const convergeBound = time.Minute
 
-// TestConvergence has one of three replicas lose items behind the cluster's back, every hundredth and then all, and waits until it
-// has them again, with nobody's help and at the default throttle, while clients read and write.
+// TestConvergence silently removes items from one of three replicas, first 1% and then all of them.
+// Anti-entropy must restore them without operator action, at the default throttle and under client
+// load.
 func TestConvergence(t *testing.T) {
 	long.Test(t)
 	c := New(t, Options{Nodes: 3, Args: []string{"--repair-interval", "10s"}})
@@ -60,7 +61,7 @@ func TestConvergence(t *testing.T) {
 	})
 }
 
-// convergeRate is how many operations of clients are due a second meanwhile.
+// convergeRate is the client load during repair, in operations per second.
 const convergeRate = 100
 
 // storeItems writes items to all replicas.
@@ -71,7 +72,8 @@ func storeItems(t *testing.T, tr *traffic, items int) {
 	for i := range items {
 		g.Go(func() error {
 			value := make([]byte, 1<<10)
-			_, _ = rand.NewChaCha8([32]byte(fmt.Appendf(nil, "%032d", i))).Read(value) // so that no disk or table holds less
+			// Random values defeat compression in the file system and in sstables.
+			_, _ = rand.NewChaCha8([32]byte(fmt.Appendf(nil, "%032d", i))).Read(value)
 			_, err := tr.clients[i%loadClients].Put(context.Background(), bucket, client.NewKey(fmt.Sprint("item/", i), ""), value, client.W(client.All))
 			return err
 		})
@@ -81,7 +83,7 @@ func storeItems(t *testing.T, tr *traffic, items int) {
 	}
 }
 
-// sum adds up figures of the nodes that answer.
+// sum returns the total of the named metrics over all reachable nodes.
 func (c *Cluster) sum(names ...string) (sum float64) {
 	for _, n := range c.Servers {
 		if figures, err := probe.Metrics(context.Background(), n); err == nil {
@@ -93,8 +95,9 @@ func (c *Cluster) sum(names ...string) (sum float64) {
 	return sum
 }
 
-// loseAndRegain takes one item in so many from the last node's disk, which has all of them, and returns how long it takes from its start
-// until they are mended, what was sent for that, and what clients saw meanwhile.
+// loseAndRegain removes one in every oneIn items from the last node, which replicates all items. It
+// returns the number and size of the lost items, the time from the node's restart until they are
+// repaired, the bytes sent for repair, and the client operations in that period.
 func (c *Cluster) loseAndRegain(tr *traffic, oneIn int) (lost, bytes int, took time.Duration, sent float64, seen phase) {
 	c.t.Helper()
 	last := c.Size() - 1
@@ -102,7 +105,7 @@ func (c *Cluster) loseAndRegain(tr *traffic, oneIn int) (lost, bytes int, took t
 	c.Terminate(WaitTimeout, last)
 	lost, bytes = loseItems(c.t, c.Node(last), b.ID, oneIn)
 	var before, mended float64
-	for _, n := range c.Servers[:last] { // the last one counts from zero
+	for _, n := range c.Servers[:last] { // the last node's counters restart at zero
 		figures, err := probe.Metrics(context.Background(), n)
 		if err != nil {
 			c.t.Fatal(err)
@@ -131,7 +134,7 @@ func (c *Cluster) loseAndRegain(tr *traffic, oneIn int) (lost, bytes int, took t
 	})
 	defer end()
 	c.Within(10*time.Minute, "what was lost is back", func() bool {
-		time.Sleep(askEvery) // a page of figures is work of milliseconds, which is not to be what slows clients down
+		time.Sleep(askEvery) // a scrape costs milliseconds and must not slow the clients
 		return c.sum("starling_repair_items_fetched_total", "starling_repair_items_pushed_total")-mended >= float64(lost)
 	})
 	took, sent = time.Since(start), c.sum("starling_repair_bytes_total")-before
@@ -139,7 +142,7 @@ func (c *Cluster) loseAndRegain(tr *traffic, oneIn int) (lost, bytes int, took t
 	return lost, bytes, took, sent, seen
 }
 
-// loseItems does it to a node that is down.
+// loseItems removes one in every oneIn items of a bucket from a stopped node's store.
 func loseItems(t testing.TB, n *Node, bucket uint64, oneIn int) (lost, bytes int) {
 	t.Helper()
 	s, err := storage.Open(storage.Options{Dir: n.Dir})

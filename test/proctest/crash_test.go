@@ -10,7 +10,8 @@ import (
 	"github.com/starling-db/starling/test/long"
 )
 
-// TestKillAll kills all nodes at once under load. What they had acknowledged as synced is there when they are back.
+// TestKillAll kills all nodes at once under load. Every write that was acknowledged as synced must
+// survive the restart.
 func TestKillAll(t *testing.T) {
 	long.Test(t)
 	c := New(t, Options{})
@@ -25,7 +26,8 @@ func TestKillAll(t *testing.T) {
 
 	c.Restart(c.All()...)
 	c.WaitReady()
-	awaitNoHints(c, c.Client(), time.Now()) // a fallback may hold what a quorum of owners lacks
+	// A fallback may hold writes that a quorum of owners lacks.
+	awaitNoHints(c, c.Client(), time.Now())
 	t.Logf("ready %v after the kill", time.Since(killed))
 	checkHistory(t, readAll(t, c.Client(), records, client.R(client.Quorum)))
 }

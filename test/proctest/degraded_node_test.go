@@ -11,7 +11,7 @@ import (
 	"github.com/starling-db/starling/test/long"
 )
 
-// TestLoadKilled kills one node of five under load: strict quorums at N=3 go on without it.
+// TestLoadKilled kills one of five nodes under load. Strict quorums at N=3 must remain available.
 func TestLoadKilled(t *testing.T) {
 	long.Test(t)
 	c := New(t, Options{})
@@ -39,14 +39,15 @@ func TestLoadKilled(t *testing.T) {
 	}
 }
 
-// slow lets a node run for 1 ms of every 100 ms: disk, network and computing alike, a hundred times slower.
+// slow lets a node run for only 1 ms in every 100 ms, which slows its disk, network and CPU work a
+// hundredfold. The returned function restores full speed.
 func (c *Cluster) slow(i int) (quick func()) {
 	const runs, rests = time.Millisecond, 99 * time.Millisecond
 	stop := make(chan struct{})
 	var running sync.WaitGroup
 	running.Go(func() {
 		n := c.Servers[i]
-		defer func() { _ = n.Signal(syscall.SIGCONT) }() // one that has ended needs none
+		defer func() { _ = n.Signal(syscall.SIGCONT) }() // fails only if the node has exited
 		for {
 			if n.Signal(syscall.SIGSTOP) != nil {
 				return
@@ -70,7 +71,8 @@ func (c *Cluster) slow(i int) (quick func()) {
 	return quick
 }
 
-// TestLoadSlowed makes one node of five a hundred times slower, several times, and compares with the times between.
+// TestLoadSlowed repeatedly slows one of five nodes a hundredfold, and compares throughput and p99
+// latency with the healthy periods in between.
 func TestLoadSlowed(t *testing.T) {
 	if !*strictFiguresFlag {
 		t.Skip("a measurement: -strict-figures holds it against what is promised")
@@ -89,7 +91,7 @@ func TestLoadSlowed(t *testing.T) {
 		rates = append(rates, slowed.rate()/healthy.rate())
 		tails = append(tails, float64(slowed.percentile(0.99))/float64(healthy.percentile(0.99)))
 		c.WaitReady()
-		time.Sleep(2 * time.Second) // for the clients to find out as well
+		time.Sleep(2 * time.Second) // let the clients notice the recovery too
 	}
 	t.Logf("with one node slow: throughput %.2f times, p99 %.2f times that without; %.2f, %.2f", median(rates), median(tails), rates, tails)
 	const leastRate, mostTail = 0.7, 3.0

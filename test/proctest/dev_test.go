@@ -22,7 +22,7 @@ import (
 
 var devStartsFlag = flag.Int("dev-starts", 3, "how often TestDevBesideLoad starts starling dev")
 
-// burnEnv has the test binary do nothing but keep a processor busy, when it is set to 1.
+// burnEnv is the environment variable that, if set to 1, turns the test binary into a busy loop.
 const burnEnv = "STARLING_PROCTEST_BURN"
 
 // burn keeps one processor busy until the process is killed.
@@ -33,7 +33,7 @@ func burn() {
 	}
 }
 
-// besideLoad keeps all processors busy, twice over, until the test ends.
+// besideLoad runs two busy-looping processes per CPU until the test ends.
 func besideLoad(t *testing.T) {
 	t.Helper()
 	self, err := os.Executable()
@@ -56,7 +56,8 @@ var (
 	devFirst = regexp.MustCompile(`(?m)^n1 +([0-9.:]+) `)
 )
 
-// TestDevBesideLoad starts starling dev again and again on a busy machine. Each cluster takes a put as soon as dev says that it is ready.
+// TestDevBesideLoad repeatedly starts `starling dev` on a busy machine. Each cluster must accept a
+// put as soon as dev reports that it is ready.
 func TestDevBesideLoad(t *testing.T) {
 	long.Test(t)
 	binary, err := Binary()
@@ -92,7 +93,8 @@ func TestDevBesideLoad(t *testing.T) {
 	}
 }
 
-// portTaken waits until dev is ready. It reports whether dev has ended because another process was quicker to take a port.
+// portTaken waits until dev is ready or has exited. It reports whether dev exited because another
+// process bound one of its ports first.
 func portTaken(t *testing.T, dev *spawn.Process) bool {
 	t.Helper()
 	for end := time.Now().Add(WaitTimeout); !devReady.MatchString(dev.ReadLog()); time.Sleep(5 * time.Millisecond) {

@@ -28,11 +28,14 @@ var (
 	disasterRate = flag.Int("disaster-rate", 300, "writes a second before that")
 )
 
-// mostLoss is how much may be lost at most when all nodes are.
+// mostLoss is the recovery point objective: the longest period of writes that may be lost when all
+// nodes are destroyed.
 const mostLoss = 5 * time.Second
 
-// TestDisaster loses all nodes, with their disks, at a random moment under load and while some of them are killed. A new cluster of another size has
-// what the archive had: all that was acknowledged up to the second that it names, and that is no earlier than the old one had said.
+// TestDisaster destroys all nodes and their disks at a random time, under load and while single
+// nodes are being killed and restarted. A new cluster of a different size restores the archive. It
+// must have every write acknowledged up to the reported restore time, which must not precede the
+// time that the old cluster reported as archived.
 func TestDisaster(t *testing.T) {
 	long.Test(t)
 	for n := range *disasters {
@@ -40,7 +43,7 @@ func TestDisaster(t *testing.T) {
 	}
 }
 
-// successor is a cluster that takes over from the one that is lost.
+// successor is the configuration of the cluster that replaces the lost one.
 type successor struct{ nodes, replicas, partitions int }
 
 var successors = []successor{{nodes: 3, replicas: 3, partitions: 256}, {nodes: 7, replicas: 5, partitions: 64}, {nodes: 1, replicas: 1, partitions: 16}}
@@ -81,7 +84,7 @@ func disaster(t *testing.T, next successor) {
 		t.Errorf("restored to %v, though the cluster had said that the archive has everything up to %v", r.At, until)
 	}
 	after.Within(WaitTimeout, "the bucket is restored", func() bool {
-		for i := range writers { // that asks all nodes
+		for i := range writers { // enough keys to reach every node
 			if _, err := ac.Get(t.Context(), "counts", client.NewKey(strconv.Itoa(i), "")); err != nil {
 				return false
 			}
@@ -99,7 +102,7 @@ func must(t testing.TB, err error) {
 	}
 }
 
-// counters are items that one writer each counts up.
+// counters is a workload in which each item has one writer that stores increasing numbers.
 type counters struct {
 	t       *testing.T
 	done    chan struct{}
@@ -116,7 +119,7 @@ type count struct {
 	dot   client.Dot
 }
 
-// writers is how many items are counted up.
+// writers is the number of counter items, each with its own writer.
 const writers = 60
 
 func newCounters(t *testing.T, c *Cluster) *counters {
@@ -165,8 +168,9 @@ func (w *counters) acked() (n int) {
 	return n
 }
 
-// disturb kills a node now and then, and returns up to when the archive has everything at the end, the most that could have been lost, and the
-// node that is down; -1: none is.
+// disturb periodically kills and restarts a random node. It returns the time up to which the
+// archive is complete, the largest archive lag observed, and the index of the node that is still
+// down, or -1.
 func (w *counters) disturb(c *Cluster, cl *client.Client, length time.Duration) (until time.Time, worst time.Duration, down int) {
 	down = -1
 	next := time.Now().Add(5 * time.Second)
@@ -192,8 +196,8 @@ func (w *counters) disturb(c *Cluster, cl *client.Client, length time.Duration) 
 	return until, worst, down
 }
 
-// check holds what was restored against what clients were told: each item has the last count up to that time, or a later one that nobody was told is
-// done by then.
+// check verifies the items restored to time at. Each must hold the last acknowledged value with a
+// timestamp before at, or a later value whose write had an unknown outcome.
 func (w *counters) check(cl *client.Client, at time.Time) {
 	for key, all := range w.writes {
 		got, err := cl.Get(w.t.Context(), "counts", client.NewKey(key, ""), client.Timeout(WaitTimeout))

@@ -16,13 +16,13 @@ import (
 	"github.com/starling-db/starling/test/probe"
 )
 
-// smallDisk is a file system of its own under the directory of a node.
+// smallDisk is a small tmpfs mounted on a node's data directory.
 type smallDisk struct {
 	t   *testing.T
 	dir string
 }
 
-// moveToSmallDisk moves the directory of a node that is down to a file system of that size.
+// moveToSmallDisk moves a stopped node's data directory to a tmpfs of the given size.
 func moveToSmallDisk(t *testing.T, n *Node, size string) *smallDisk {
 	t.Helper()
 	aside := n.Dir + ".aside"
@@ -48,7 +48,7 @@ func (d *smallDisk) free() int64 {
 	return int64(s.Bavail) * s.Bsize
 }
 
-// fill has a file of somebody else's leave that much room, or none.
+// fill grows a filler file until at most leave bytes are free.
 func (d *smallDisk) fill(leave int64) {
 	d.t.Helper()
 	f, err := os.OpenFile(filepath.Join(d.dir, "foreign"), os.O_CREATE|os.O_APPEND|os.O_WRONLY, 0o600)
@@ -67,7 +67,7 @@ func (d *smallDisk) fill(leave int64) {
 	}
 }
 
-// ballast says whether the node holds room in its ballast.
+// ballast reports whether the node's ballast file has disk space allocated.
 func (d *smallDisk) ballast() bool {
 	info, err := os.Stat(filepath.Join(d.dir, "ballast"))
 	if err != nil {
@@ -76,7 +76,7 @@ func (d *smallDisk) ballast() bool {
 	return info.Sys().(*syscall.Stat_t).Blocks*512 >= 1<<20
 }
 
-// empty removes that file.
+// empty removes the filler file.
 func (d *smallDisk) empty() {
 	d.t.Helper()
 	if err := os.Remove(filepath.Join(d.dir, "foreign")); err != nil {
@@ -84,23 +84,23 @@ func (d *smallDisk) empty() {
 	}
 }
 
-// fullDisk is a test's cluster of which one node has a small disk.
+// fullDisk is a test cluster in which one node, the victim, has a small disk.
 type fullDisk struct {
 	*Cluster
 	t      *testing.T
 	victim int
 	disk   *smallDisk
-	// all is a client of all nodes, one of the victim's alone in the beginning.
+	// all is seeded with the addresses of all nodes, one with only the victim's.
 	all, one *client.Client
 	epoch    *ring.Epoch
-	single   client.Bucket // of one replica
+	single   client.Bucket // has N=1
 
 	written map[string][]client.Key // acknowledged, by bucket
 }
 
 const singleBucket = "single"
 
-// put writes a key that is new; acknowledged ones are looked for at the end.
+// put writes a new key and, if the write is acknowledged, records the key for verification.
 func (f *fullDisk) put(cl *client.Client, bucket, key string, opts ...client.CallOption) error {
 	k := client.NewKey(key, "")
 	_, err := cl.Put(context.Background(), bucket, k, []byte("value of "+key), opts...)
@@ -148,7 +148,8 @@ func (f *fullDisk) id() ring.NodeID {
 	return ring.NodeID{}
 }
 
-// wantRefused wants a write that only the victim could take refused with numbers.
+// wantRefused checks that a write to a key owned only by the victim fails with DISK_FULL, and that
+// the error includes the free and reserved space.
 func (f *fullDisk) wantRefused(key string) {
 	f.t.Helper()
 	err := f.put(f.all, singleBucket, key, client.Strict())
@@ -158,7 +159,7 @@ func (f *fullDisk) wantRefused(key string) {
 	}
 }
 
-// readAll wants every acknowledged write read.
+// readAll checks that every acknowledged write is readable.
 func (f *fullDisk) readAll() {
 	f.t.Helper()
 	for bucket, keys := range f.written {
@@ -171,8 +172,8 @@ func (f *fullDisk) readAll() {
 	}
 }
 
-// TestFullDisk fills the disk of one of three nodes from outside, first below its reserve and then to the last byte,
-// kills it there and starts it again, and makes room.
+// TestFullDisk fills the disk of one of three nodes with an unrelated file, first into the reserve
+// and then completely. It kills and restarts the node on the full disk, and then frees the space.
 func TestFullDisk(t *testing.T) {
 	long.Test(t)
 	const reserve = 48 << 20
@@ -211,7 +212,7 @@ func TestFullDisk(t *testing.T) {
 	}
 	f.wantRefused(f.only(1))
 	f.readAll()
-	for i := range 20 { // through the full node too
+	for i := range 20 { // writes sent to the full node succeed too
 		f.mustPut(f.one, bucket, fmt.Sprint("full", i), client.Strict())
 	}
 	if err := probe.Ready(t.Context(), n.Addrs); err != nil {
@@ -221,7 +222,7 @@ func TestFullDisk(t *testing.T) {
 	f.disk.fill(0)
 	f.readAll()
 	f.Kill9(f.victim)
-	f.disk.fill(0) // what the node may have given back meanwhile: the log of a memtable that it has flushed
+	f.disk.fill(0) // the node may have freed the WAL of a flushed memtable in the meantime
 	if left := f.disk.free(); left > 0 || !f.disk.ballast() {
 		t.Errorf("%d bytes are free when the node starts, and the ballast is there: %t", left, f.disk.ballast())
 	}

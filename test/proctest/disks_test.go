@@ -14,7 +14,7 @@ import (
 	"github.com/starling-db/starling/test/workload"
 )
 
-// awaitNoHints waits until no node holds a hint, and says how long that took since start.
+// awaitNoHints waits until no node holds a hint, and logs the time since start.
 func awaitNoHints(c *Cluster, cl *client.Client, start time.Time) {
 	c.t.Helper()
 	if _, err := workload.WaitForHandoff(context.Background(), cl, 2*WaitTimeout); err != nil {
@@ -23,10 +23,11 @@ func awaitNoHints(c *Cluster, cl *client.Client, start time.Time) {
 	inBound(c.t, "hints were drained", time.Since(start), drainBound)
 }
 
-// disk is what one stopped node holds of a bucket, by range key.
+// disk holds a stopped node's items of one bucket, by range key.
 type disk map[string]causal.State
 
-// readDisk opens a stopped node's directory. A node at rest holds no hints.
+// readDisk reads a bucket from a stopped node's store. It fails the test if the node holds hints,
+// because the cluster should have been quiescent.
 func readDisk(t *testing.T, n *Node, bucket uint64) (ring.NodeID, disk) {
 	t.Helper()
 	s, err := storage.Open(storage.Options{Dir: n.Dir})
@@ -52,7 +53,7 @@ func readDisk(t *testing.T, n *Node, bucket uint64) (ring.NodeID, disk) {
 	return ring.NodeID(s.Identity().NodeID), d
 }
 
-// layout is what a running cluster says of where the bucket's items belong.
+// layout returns the current epoch and the test bucket, which together determine item placement.
 func layout(t *testing.T, cl *client.Client) (*ring.Epoch, client.Bucket) {
 	t.Helper()
 	r, err := cl.Ring(context.Background())
@@ -68,19 +69,20 @@ func layout(t *testing.T, cl *client.Client) (*ring.Epoch, client.Bucket) {
 	return nil, client.Bucket{}
 }
 
-// mendByReading reads what was written right before nodes were killed from all owners, until none can be behind. A write
-// whose coordinator was killed right after it, together with an owner that had not stored it, is owed by nobody: only a
-// read finds it. All that was written before and later must have converged by itself.
+// mendByReading triggers read repair on all owners for writes made just before nodes were killed.
+// If the coordinator is killed together with an owner that has not stored the write, no hint
+// exists, and only a read detects the difference. Earlier and later writes must converge without
+// reads.
 func mendByReading(t *testing.T, c *Cluster, cl *client.Client, records []*record) {
 	t.Helper()
-	for range 2 { // what the first mends after its reply the second waits for
+	for range 2 { // the second pass waits for the asynchronous repairs of the first
 		readAll(t, cl, records)
 	}
 	awaitNoHints(c, cl, time.Now())
 }
 
-// compareDisks stops the cluster gracefully and proves that every owner of every item holds the same versions, and
-// that nobody else holds any. It returns how many items there are.
+// compareDisks stops the cluster gracefully and checks that all owners of each item hold the same
+// versions, and that no other node holds the item. It returns the number of items.
 func compareDisks(t *testing.T, c *Cluster, cl *client.Client) int {
 	t.Helper()
 	epoch, b := layout(t, cl)
@@ -131,7 +133,7 @@ func compareDisks(t *testing.T, c *Cluster, cl *client.Client) int {
 	return len(union)
 }
 
-// sameVersions compares all that was written, byte by byte.
+// sameVersions reports whether two states have identical encodings.
 func sameVersions(a, b causal.State) bool {
 	return string(causal.AppendState(nil, a)) == string(causal.AppendState(nil, b))
 }

@@ -15,15 +15,16 @@ import (
 	"github.com/starling-db/starling/test/long"
 )
 
-// Nodes go on through what happens on every machine: the reader of the log ends, the terminal closes, there are few files and many idle
-// clients, and the environment has variables of the client's. When the terminal closes, or logrotate has been there, the audit log goes on in a new file.
+// Nodes must survive common operating conditions: the log reader exits, the terminal closes, many
+// idle clients meet a low file descriptor limit, and client variables are set in the environment.
+// After SIGHUP, from the terminal or logrotate, the audit log must continue in a new file.
 func TestOrdinaryTroubles(t *testing.T) {
 	long.Test(t)
 	c := New(t, Options{Nodes: 3})
 	for i := range c.Size() {
 		n := c.Node(i)
 		c.Terminate(WaitTimeout, i)
-		// The log goes to a pipe; what the shell leaves open of it ends with cat.
+		// Send the log to a FIFO whose only reader is cat, so that killing cat breaks the pipe.
 		script := `ulimit -n 256; mkfifo "$0.pipe"; cat "$0.pipe" >/dev/null & echo $! >"$0.cat"; exec "$@" 2>"$0.pipe"`
 		n.Process.Args = append(append([]string{"-c", script, n.Dir, n.Process.Binary}, n.Process.Args...), "--audit-log", n.Dir+".audit")
 		n.Process.Binary = "/bin/sh"
@@ -57,7 +58,7 @@ func TestOrdinaryTroubles(t *testing.T) {
 		}
 		defer func() { _ = conn.Close() }()
 	}
-	c.Kill9(2) // which the others have to log
+	c.Kill9(2) // forces the other nodes to write to their logs
 	cl := c.ClientFor([]string{c.Node(0).Client})
 	for i := range 200 {
 		if _, err := cl.Set(t.Context(), "default", client.NewKey(fmt.Sprint(i), ""), []byte("x")); err != nil {
@@ -68,10 +69,10 @@ func TestOrdinaryTroubles(t *testing.T) {
 		t.Fatal(err)
 	}
 	for end := time.Now().Add(WaitTimeout); ; time.Sleep(10 * time.Millisecond) {
-		var lines []byte // of both nodes: either may have been asked
+		var lines []byte // from both nodes, since either may have served the request
 		for i := range 2 {
 			own, err := os.ReadFile(c.Node(i).Dir + ".audit")
-			if err != nil && !os.IsNotExist(err) { // it begins with its first line
+			if err != nil && !os.IsNotExist(err) { // the file is created on first write
 				t.Fatal(err)
 			}
 			lines = append(lines, own...)

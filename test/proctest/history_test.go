@@ -14,10 +14,11 @@ import (
 	"github.com/starling-db/starling/test/workload"
 )
 
-// began is what the times of histories are counted from.
+// began is the origin of all times in a history.
 var began = time.Now()
 
-// readAll reads every item of the records, from all owners or as the options say, with patience for a cluster that still settles.
+// readAll builds a history from the records and reads each item's final state, from all owners
+// unless opts override that. It retries reads while the cluster recovers.
 func readAll(t *testing.T, cl *client.Client, records []*record, opts ...client.CallOption) *history.Run {
 	t.Helper()
 	run := &history.Run{Buckets: map[string]history.Bucket{bucket: {Policy: history.Siblings, N: 3}}}
@@ -35,7 +36,7 @@ func readAll(t *testing.T, cl *client.Client, records []*record, opts ...client.
 	return run
 }
 
-// checkHistory holds what was read against what was written.
+// checkHistory runs all history checkers and reports the first 20 violations.
 func checkHistory(t *testing.T, run *history.Run) {
 	t.Helper()
 	broken := check.All(run)

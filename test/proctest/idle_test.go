@@ -22,15 +22,16 @@ var idleFlag = flag.Int("idle", 10_000, "how many connections of BenchmarkIdleHa
 
 const (
 	idleReaders = 16
-	// idleFor is how long reads are measured. Nodes end handshakes after 5 s.
+	// idleFor is the duration of a read measurement. Nodes time out handshakes after 5 s.
 	idleFor = 2500 * time.Millisecond
 )
 
-// BenchmarkIdleHandshakes measures reads while many connections sit idle in the TLS handshake, in turns with reads alone. Each round is both once.
+// BenchmarkIdleHandshakes measures reads while many connections are stalled in the TLS handshake.
+// Each iteration measures once without and once with these connections.
 func BenchmarkIdleHandshakes(b *testing.B) {
 	c, security, cl := startRead(b)
 	var alone, beside []time.Duration
-	var connect time.Duration // of a new client, at most
+	var connect time.Duration // longest time for a new client to connect and read
 	open := 0
 	for b.Loop() {
 		alone = append(alone, reads(b, cl)...)
@@ -46,10 +47,11 @@ func BenchmarkIdleHandshakes(b *testing.B) {
 	reportReads(b, beside, "beside-idle")
 	b.ReportMetric(float64(connect)/float64(time.Millisecond), "ms-connect")
 	b.ReportMetric(float64(open)/float64(b.N), "idle")
-	b.ReportMetric(0, "ns/op") // a round takes as long as it is told to
+	b.ReportMetric(0, "ns/op") // an iteration has a fixed duration
 }
 
-// BenchmarkWrongPasswords measures reads while many callers log in with wrong passwords, in turns with reads alone.
+// BenchmarkWrongPasswords measures reads while many callers log in with wrong passwords,
+// interleaved with baseline runs that only read.
 func BenchmarkWrongPasswords(b *testing.B) {
 	const guessers = 64
 	_, _, cl := startRead(b)
@@ -88,7 +90,7 @@ func reportReads(b *testing.B, took []time.Duration, name string) {
 	b.ReportMetric(float64(len(took))/float64(b.N)/idleFor.Seconds(), "reads/s-"+name)
 }
 
-// startRead starts one node with TLS that has something to read.
+// startRead starts one node with TLS and stores 100 items to read.
 func startRead(b *testing.B) (*Cluster, *tls.Config, *client.Client) {
 	b.Helper()
 	c := New(b, Options{Nodes: 1})
@@ -106,11 +108,11 @@ func startRead(b *testing.B) (*Cluster, *tls.Config, *client.Client) {
 		_, err := cl.Set(b.Context(), "default", client.NewKey(fmt.Sprint(i), ""), []byte("x"))
 		must(b, err)
 	}
-	reads(b, cl) // until all is warm
+	reads(b, cl) // warm up
 	return c, security, cl
 }
 
-// reads has some callers read for a while, and returns how long each read took.
+// reads runs concurrent readers for a fixed period and returns the latency of each read.
 func reads(b *testing.B, cl *client.Client) (took []time.Duration) {
 	b.Helper()
 	var mu sync.Mutex
@@ -126,7 +128,7 @@ func reads(b *testing.B, cl *client.Client) (took []time.Duration) {
 					return
 				}
 				own = append(own, time.Since(began))
-				time.Sleep(5 * time.Millisecond) // the node is to be half busy
+				time.Sleep(5 * time.Millisecond) // aim for about 50% node utilization
 			}
 			mu.Lock()
 			defer mu.Unlock()
@@ -137,7 +139,7 @@ func reads(b *testing.B, cl *client.Client) (took []time.Duration) {
 	return took
 }
 
-// sitIdle opens connections that begin a TLS handshake and then say nothing.
+// sitIdle opens n connections that start a TLS handshake and then stall.
 func sitIdle(b *testing.B, addr string, n int) []net.Conn {
 	b.Helper()
 	all := make([]net.Conn, n)
@@ -162,7 +164,7 @@ func sitIdle(b *testing.B, addr string, n int) []net.Conn {
 	return all
 }
 
-// stillOpen returns how many connections the node has kept, and closes them.
+// stillOpen closes the connections and returns how many the node had kept open.
 func stillOpen(all []net.Conn) int {
 	var open atomic.Int64
 	var wg sync.WaitGroup
@@ -175,7 +177,7 @@ func stillOpen(all []net.Conn) int {
 			if _, err := conn.Read(make([]byte, 1)); errors.Is(err, os.ErrDeadlineExceeded) {
 				open.Add(1)
 			}
-			_ = conn.(*net.TCPConn).SetLinger(0) // leaves no port behind that the next round would lack
+			_ = conn.(*net.TCPConn).SetLinger(0) // avoid TIME_WAIT, which would exhaust ports
 			_ = conn.Close()
 		})
 	}

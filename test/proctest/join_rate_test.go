@@ -14,7 +14,8 @@ import (
 
 var joinFlag = flag.Int("join-items", 0, "how many items of 1 KiB TestJoinRate stores before a node joins; 0: it is left out")
 
-// TestJoinRate has a node join three that hold everything, without a bound on its rate and with one: it then fetches no faster.
+// TestJoinRate adds a node to three fully replicated nodes, first without and then with a transfer
+// rate limit. The node must not stream faster than the limit.
 func TestJoinRate(t *testing.T) {
 	if *joinFlag == 0 {
 		t.Skip("a measurement: -join-items says of how much (package transfer tests that the rate is held)")
@@ -22,7 +23,8 @@ func TestJoinRate(t *testing.T) {
 	c := New(t, Options{Nodes: 3})
 	tr := newTraffic(c)
 	storeItems(t, tr, *joinFlag)
-	time.Sleep(5 * time.Second) // a node takes its clients to be near for some seconds after their last request
+	// A node considers clients active for a few seconds after their last request.
+	time.Sleep(5 * time.Second)
 	cl := c.Client()
 	const most = 8 << 20
 	for i, rate := range []int{0, most} {
@@ -44,7 +46,8 @@ func TestJoinRate(t *testing.T) {
 	}
 }
 
-// join adds a node, and measures how fast it fetches what it comes to own.
+// join adds a node and measures the rate at which it streams its new ranges. most is the limit in
+// bytes per second, or 0 for none.
 func join(t *testing.T, n *Node, c *Cluster, cl *client.Client, most float64) {
 	t.Helper()
 	var err error
@@ -57,7 +60,7 @@ func join(t *testing.T, n *Node, c *Cluster, cl *client.Client, most float64) {
 	began, busy := time.Now(), c.busy(n)
 	bytes := 0.0
 	c.Within(10*time.Minute, "it has what it owns", func() bool {
-		time.Sleep(80 * time.Millisecond) // to tell its figures costs a node some of the time that is measured
+		time.Sleep(80 * time.Millisecond) // frequent scrapes would distort the measurement
 		figures, err := probe.Metrics(t.Context(), n)
 		bytes = figures["starling_transfer_bytes_total"]
 		return err == nil && bytes > 0 && figures["starling_transfer_ranges"] == figures["starling_transfer_ranges_done"]
@@ -70,7 +73,7 @@ func join(t *testing.T, n *Node, c *Cluster, cl *client.Client, most float64) {
 	}
 }
 
-// busy is how much processor time the cluster's nodes and one more have taken, in seconds.
+// busy returns the total CPU seconds used by the cluster's nodes and n.
 func (c *Cluster) busy(n *Node) float64 {
 	const name = "process_cpu_seconds_total"
 	figures, err := probe.Metrics(c.t.Context(), n)

@@ -14,24 +14,25 @@ import (
 	"time"
 )
 
-// Some kernels look through all memory now and then (DAMON does it in a thread of the kernel's own), and everything on the machine stands still
-// for 10 to 20 ms meanwhile. Twice a second is enough to make the 99th percentile of operations a measure of just that.
+// Some kernels periodically scan all memory (DAMON does so in a kernel thread), which stalls the
+// whole machine for 10 to 20 ms. Two stalls per second are enough to dominate p99 latency.
 var stallsFlag = flag.String("stalls", "", "a thread of the kernel, such as kdamond.0: operations during which it ran are left out of latencies that are compared")
 
 const (
-	// An operation is left out that is under way so long before such a thread was seen to have run, or so long after.
+	// An operation is excluded if it was in flight between stallBefore before and stallAfter after
+	// an observed stall.
 	stallBefore, stallAfter = 15 * time.Millisecond, 25 * time.Millisecond
-	// stallLeast is how long it must have run since it was last looked at.
+	// stallLeast is the minimum CPU time between two polls that counts as a stall.
 	stallLeast = 300 * time.Microsecond
 )
 
-// stalls are the times at which the thread has run.
+// stalls records the times at which the kernel thread was seen to have run.
 type stalls struct {
 	mu sync.Mutex
 	at []time.Time
 }
 
-// watchStalls notes them until the test ends; none, if there is no such thread to watch.
+// watchStalls records stalls until the test ends. It records nothing unless -stalls is set.
 func watchStalls(t *testing.T) *stalls {
 	t.Helper()
 	s := new(stalls)
@@ -82,7 +83,7 @@ func threadNamed(t *testing.T, name string) (schedstat string) {
 	return ""
 }
 
-// ranFor is the processor time that a thread has had.
+// ranFor returns a thread's total CPU time from its schedstat file.
 func ranFor(schedstat string) time.Duration {
 	b, _ := os.ReadFile(schedstat)
 	ns, _, _ := strings.Cut(string(b), " ")
@@ -90,7 +91,7 @@ func ranFor(schedstat string) time.Duration {
 	return time.Duration(n)
 }
 
-// without leaves out the operations that were under way during a stall.
+// without returns p without the operations that overlapped a stall.
 func (p phase) without(s *stalls) phase {
 	s.mu.Lock()
 	defer s.mu.Unlock()

@@ -13,7 +13,8 @@ import (
 	"github.com/starling-db/starling/test/long"
 )
 
-// TestLinesKilled kills each of three nodes in turn while clients add to numbers in a linear bucket. No addition fails or counts twice.
+// TestLinesKilled kills each of three nodes in turn while clients increment numbers in a
+// linearizable bucket. No increment may fail or be applied twice.
 func TestLinesKilled(t *testing.T) {
 	long.Test(t)
 	const callers, numbers = 16, 8

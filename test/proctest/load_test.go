@@ -19,12 +19,12 @@ import (
 // bucket always exists; N is 3 and R and W are quorum there.
 const bucket = "default"
 
-// record is one write as its writer saw it, over all its tries.
+// record is the client's view of one write, across all attempts.
 type record struct {
 	history.Op
 	key        client.Key
 	start, end time.Time
-	err        error // of the last try
+	err        error // from the last failed attempt
 }
 
 func newRecord(key, value string) *record {
@@ -35,28 +35,28 @@ func newRecord(key, value string) *record {
 
 func (r *record) took() time.Duration { return r.end.Sub(r.start) }
 
-// loadOptions say how writers write.
+// loadOptions configures a write load.
 type loadOptions struct {
-	writers int // 0: sixteen
+	writers int // defaults to 16
 	// put and get are options of every call.
 	put, get []client.CallOption
-	// insist has a write that was not acknowledged be tried again, with its request id, for as long as giveUp.
+	// insist retries an unacknowledged write with the same request ID until the retry timeout.
 	insist bool
-	// pause between two writes of a writer.
+	// pause is the delay between consecutive writes of a writer.
 	pause time.Duration
-	// keys bounds the unique keys of a writer, which then replaces its own values; 0: every write has its own key.
+	// keys limits each writer to this many private keys, which it overwrites. Zero means no limit.
 	keys int
-	// forget keeps no records: for loads that last.
+	// forget discards the records, for long-running loads.
 	forget bool
 }
 
-// giveUp is how long an insisting writer tries; well below the life of a request id.
+// giveUp is how long a writer retries a write. It is well below the lifetime of a request ID.
 const giveUp = 40 * time.Second
 
 const sharedKeys = 32
 
-// load is a set of writers, each with a client of its own. Of every three writes of a writer two are of keys that
-// nobody else writes, and one replaces what it has read of a key that all share.
+// load is a set of writers, each with its own client. By default, two of every three writes go to
+// private keys, and the third is a read-modify-write of a shared key.
 type load struct {
 	o      loadOptions
 	stop   context.CancelFunc
@@ -86,7 +86,7 @@ func startLoad(c *Cluster, o loadOptions) *load {
 	return l
 }
 
-// finish lets the writes under way end and returns all of them.
+// finish stops the load, waits for in-flight writes and returns all records.
 func (l *load) finish() []*record {
 	l.stop()
 	l.done.Wait()
@@ -119,7 +119,7 @@ func (l *load) write(ctx context.Context, writer int, cl *client.Client) {
 	}
 }
 
-// look reads a shared key, and notes what it saw.
+// look reads r's key, records the observed versions in r and returns their context.
 func (l *load) look(ctx context.Context, cl *client.Client, r *record) (client.Context, bool) {
 	got, err := cl.Get(ctx, bucket, r.key, l.o.get...)
 	if err != nil {
@@ -132,8 +132,7 @@ func (l *load) look(ctx context.Context, cl *client.Client, r *record) (client.C
 	return got.Context, true
 }
 
-// put writes once, or until it is acknowledged. A write that has begun is brought to its end also when the load
-// stops.
+// put performs a write, with retries if they are enabled. Stopping the load does not cancel it.
 func (l *load) put(ctx context.Context, cl *client.Client, r *record, opts []client.CallOption) {
 	ctx = context.WithoutCancel(ctx)
 	id, err := cl.NewRequestID()
@@ -162,7 +161,7 @@ func (l *load) put(ctx context.Context, cl *client.Client, r *record, opts []cli
 	}
 }
 
-// note takes over the error of a try. Once one try has an unknown outcome so has the write.
+// note records a failed attempt. If any attempt has an unknown outcome, so does the write.
 func (r *record) note(err error) {
 	var e *client.Error
 	untouched := errors.Is(err, client.ErrUnavailable) || errors.Is(err, client.ErrConnect) || errors.Is(err, client.ErrOverloaded)
@@ -172,14 +171,14 @@ func (r *record) note(err error) {
 	r.err = err
 }
 
-// longest returns the records by how long they took, the longest first.
+// longest returns a copy of records sorted by descending latency.
 func longest(records []*record) []*record {
 	sorted := slices.Clone(records)
 	slices.SortFunc(sorted, func(a, b *record) int { return int(b.took() - a.took()) })
 	return sorted
 }
 
-// summary is one line on a load.
+// summary formats the outcomes and latencies of the records as one line.
 func summary(records []*record) string {
 	by := map[history.Outcome]int{}
 	for _, r := range records {
@@ -205,7 +204,7 @@ func among(records []*record, from, to time.Time) []*record {
 	return out
 }
 
-// sleepUntil lets a load run.
+// sleepUntil sleeps until at, typically while a load runs.
 func sleepUntil(t *testing.T, at time.Time) {
 	t.Helper()
 	time.Sleep(time.Until(at))

@@ -15,7 +15,8 @@ import (
 	"github.com/starling-db/starling/test/long"
 )
 
-// TestLogin has a user without a certificate log in with a password, and use a token, on all nodes.
+// TestLogin checks that a user without a certificate can log in with a password and use a token on
+// every node.
 func TestLogin(t *testing.T) {
 	long.Test(t)
 	c := New(t, Options{Nodes: 3})
@@ -33,14 +34,14 @@ func TestLogin(t *testing.T) {
 	c.checkLogins(t, certs)
 }
 
-// checkLogins tries passwords and tokens. The cluster requires TLS.
+// checkLogins tests password and token authentication. The cluster must require TLS.
 func (c *Cluster) checkLogins(t *testing.T, certs string) {
 	t.Helper()
 	home, anybody := t.TempDir(), t.TempDir()
 	ca, err := os.ReadFile(filepath.Join(certs, "ca.crt"))
 	must(t, err)
 	must(t, os.WriteFile(filepath.Join(anybody, "ca.crt"), ca, 0o600))
-	// run runs a command whose stdin has a line.
+	// run runs a starling command against a node, with the given standard input.
 	run := func(node int, stdin string, args ...string) (out, errs string, code int) {
 		cmd := exec.Command(c.Binary, args...)
 		var stderr strings.Builder
@@ -60,7 +61,7 @@ func (c *Cluster) checkLogins(t *testing.T, certs string) {
 		node        int
 		stdin, args string
 		code        int
-		want        string // in what it prints
+		want        string // substring of stdout or stderr
 	}{
 		{0, "", "set login 1 -w all --cert-dir " + certs, 0, ""},
 		{0, "short\n", "user password ann --cert-dir " + certs, 2, "12 to 1024 bytes"},
@@ -98,7 +99,7 @@ func (c *Cluster) checkLogins(t *testing.T, certs string) {
 			must(t, os.WriteFile(token, []byte(out), 0o600))
 		}
 	}
-	for node := range c.Size() { // they hear of it within seconds
+	for node := range c.Size() { // the revocation reaches every node within seconds
 		for began := time.Now(); ; time.Sleep(50 * time.Millisecond) {
 			out, errs, code := run(node, "", "get", "login", "--cert-dir", anybody, "--token-file", token)
 			if code == 4 && strings.Contains(errs, "rejected the token") {

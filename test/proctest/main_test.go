@@ -15,7 +15,7 @@ var (
 	soakFlag = flag.Duration("soak", 0, "how long TestSoak runs; 0: not at all")
 )
 
-// exitGrew is the exit code of a soak that found a figure growing.
+// exitGrew is the exit code used when the soak test detects a leak.
 const exitGrew = 9
 
 // soakGrew is set by TestSoak.

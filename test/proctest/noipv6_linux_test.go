@@ -15,7 +15,8 @@ import (
 	"github.com/starling-db/starling/test/long"
 )
 
-// withoutIPv6Env has this test's binary run its arguments as a program that finds no IPv6.
+// withoutIPv6Env is the environment variable that makes the test binary execute its arguments with
+// IPv6 disabled.
 const withoutIPv6Env = "WITHOUT_IPV6"
 
 func init() {
@@ -25,11 +26,12 @@ func init() {
 	}
 }
 
-// runWithoutIPv6 becomes another program, for which the kernel refuses sockets of IPv6 as one does that was booted without it.
+// runWithoutIPv6 executes args under a seccomp filter that rejects IPv6 sockets, like a kernel
+// booted without IPv6. It returns only on failure.
 func runWithoutIPv6(args []string) error {
-	runtime.LockOSThread() // the filter is the thread's, and stays with it when it becomes the program
+	runtime.LockOSThread() // the filter is per thread and is inherited across exec
 	filter := []unix.SockFilter{
-		{Code: unix.BPF_LD | unix.BPF_W | unix.BPF_ABS}, // the number of the call
+		{Code: unix.BPF_LD | unix.BPF_W | unix.BPF_ABS}, // system call number
 		{Code: unix.BPF_JMP | unix.BPF_JEQ | unix.BPF_K, Jf: 3, K: unix.SYS_SOCKET},
 		{Code: unix.BPF_LD | unix.BPF_W | unix.BPF_ABS, K: 16}, // its first argument
 		{Code: unix.BPF_JMP | unix.BPF_JEQ | unix.BPF_K, Jf: 1, K: unix.AF_INET6},
@@ -46,7 +48,7 @@ func runWithoutIPv6(args []string) error {
 	return syscall.Exec(args[0], args, os.Environ())
 }
 
-// On a kernel without IPv6 a node listens on all addresses, as it does on others.
+// A node must be able to listen on wildcard addresses on a kernel without IPv6.
 func TestWithoutIPv6(t *testing.T) {
 	long.Test(t)
 	self, err := os.Executable()

@@ -9,11 +9,13 @@ import (
 	"github.com/starling-db/starling/test/long"
 )
 
-// overloadMemory is the most that a node with the small buffers of these tests may take, in bytes.
+// overloadMemory is the limit on a node's resident bytes, given the small buffers in these tests.
 const overloadMemory = 256 << 20
 
-// TestLoadOver offers a cluster four times of what it can do. It must refuse what is too much, stay within bounded memory, and serve
-// afterwards. With -strict-figures it must also do most of what it can meanwhile, and be as quick as before soon after, three times.
+// TestLoadOver offers a cluster four times its peak throughput. The cluster must shed the excess
+// load, keep its memory bounded, and serve requests afterward. With -strict-figures the test runs
+// three times, and the cluster must also sustain most of its peak throughput and soon return to its
+// earlier latency.
 func TestLoadOver(t *testing.T) {
 	long.Test(t)
 	c := New(t, Options{})
@@ -62,8 +64,9 @@ func TestLoadOver(t *testing.T) {
 	}
 }
 
-// recovery waits until little load is served as it was before: all of it, in times like those then. One p99 of so few
-// operations differs from the next, so it may be three times the other, or 50 ms.
+// recovery returns the time until a light load is again served as in the baseline phase before. The
+// p99 of so few operations is noisy, so it may be up to three times the baseline or 50 ms,
+// whichever is greater.
 func recovery(t *testing.T, tr *traffic, rate float64, before phase) time.Duration {
 	t.Helper()
 	const limit, window = 30 * time.Second, time.Second

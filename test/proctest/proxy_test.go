@@ -13,9 +13,10 @@ import (
 	"testing"
 )
 
-// proxies stand between a client and the nodes, one TCP proxy for each address that the client dials. Armed, they
-// let a request that contains lostKey through, and cut its connection instead of passing the next reply on. So the
-// reply that is lost is not that of the ring request with which the client verifies a new connection.
+// proxies runs one TCP proxy for each node address that a client dials. When armed, a proxy
+// forwards a request that contains lostKey and then closes the connection instead of forwarding the
+// reply. Matching the key avoids dropping the reply to the ring request with which the client
+// verifies a new connection.
 type proxies struct {
 	t     testing.TB
 	armed atomic.Bool
@@ -52,7 +53,7 @@ func newProxies(t testing.TB) *proxies {
 	return p
 }
 
-// dial is for client.DialWith.
+// dial connects to addr through its proxy. Pass it to client.DialWith.
 func (p *proxies) dial(ctx context.Context, addr string) (net.Conn, error) {
 	lis, err := p.listener(addr)
 	if err != nil {
@@ -84,7 +85,7 @@ func (p *proxies) listener(addr string) (net.Listener, error) {
 	return lis, nil
 }
 
-// serve carries one connection until either side or the proxy ends it.
+// serve proxies one connection until either side or the proxy closes it.
 func (p *proxies) serve(in net.Conn, addr string) {
 	defer func() { _ = in.Close() }()
 	out, err := net.Dial("tcp", addr)
@@ -96,7 +97,7 @@ func (p *proxies) serve(in net.Conn, addr string) {
 	p.conns = append(p.conns, in, out)
 	p.mu.Unlock()
 	up, requests := make(chan struct{}), &requestWatcher{armed: &p.armed}
-	go func() { // ends with either connection, both of which serve closes
+	go func() { // exits when either connection closes; serve closes both
 		defer close(up)
 		_, _ = io.Copy(io.MultiWriter(requests, out), in)
 		_ = out.Close()
@@ -108,13 +109,13 @@ func (p *proxies) serve(in net.Conn, addr string) {
 }
 
 const (
-	frameHeader = 9 // of HTTP/2: length (3), type, flags, stream (4)
-	// The types of the frames that replies consist of: data alone on a session that has answered before.
+	frameHeader = 9 // HTTP/2 header size: length (3), type, flags, stream (4)
+	// Frame types that carry replies. After its first reply, a session sends only DATA frames.
 	frameData    = 0
 	frameHeaders = 1
 )
 
-// passReplies copies HTTP/2 frames, whole ones only, so that it can tell a reply from what keeps a connection going.
+// passReplies copies HTTP/2 frames one at a time, to distinguish replies from control frames.
 func (p *proxies) passReplies(to io.Writer, from io.Reader, requests *requestWatcher) {
 	for {
 		var head [frameHeader]byte

@@ -17,7 +17,7 @@ import (
 // It takes the protoc command from the program's docstring.
 func TestPythonClient(t *testing.T) {
 	long.Test(t)
-	const python = "/usr/bin/python3" // Debian's, to which its packages belong
+	const python = "/usr/bin/python3" // the interpreter that sees Debian's Python packages
 	if err := exec.Command(python, "-c", "import grpc, google.protobuf").Run(); err != nil {
 		t.Skip("Debian's python3-grpcio is not installed")
 	}

@@ -32,7 +32,7 @@ func shellBlocks(t *testing.T, page string) (blocks []string) {
 	return blocks
 }
 
-// elsewhere are the commands of the README that other tests run, or that run the tests.
+// elsewhere lists the README commands that other tests cover, or that run the tests.
 var elsewhere = []string{
 	"go run ./cmd/starling tour\n",                             // internal/cli: TestTour
 	"docker compose -f deploy/docker-compose.yml up --build\n", // test/chaos: TestShippedCluster

@@ -23,14 +23,15 @@ import (
 
 var everyStageFlag = flag.Bool("every-stage", false, "TestKillDuringRebalance kills nodes at every stage of every change of the ring")
 
-// ringChange is one way to change the ring.
+// ringChange describes one kind of topology change.
 type ringChange struct {
 	name string
-	// ask does to nodes what the change is for, and says what is to be asked of the ring.
+	// ask starts or kills nodes as the change requires, and returns the change to stage.
 	ask func(m *moving) client.RingChange
-	// is says whether the ring has come to be so.
+	// is reports whether the ring reflects the change.
 	is func(r *client.RingDescription, c client.RingChange) bool
-	// at are the stages at which nodes are killed when not all are asked for. What needs a node that is dead to all takes seconds more.
+	// at lists the stages to test without -every-stage. Changes that must wait for a node to be
+	// declared dead take several seconds longer.
 	at []string
 }
 
@@ -42,7 +43,7 @@ var ringChanges = []ringChange{
 		return memberOf(r, c.Node).Weight == c.Weight
 	}, []string{"complete"}},
 	{"zone", func(m *moving) client.RingChange {
-		zone := "near" // where all others are
+		zone := "near" // the zone of all other nodes
 		if memberOf(m.ring(), "n3").Zone == zone {
 			zone = "far"
 		}
@@ -51,12 +52,15 @@ var ringChanges = []ringChange{
 	{"split", func(m *moving) client.RingChange {
 		return client.RingChange{Kind: client.SplitPartitions, Partitions: 2 * m.ring().Partitions}
 	}, func(r *client.RingDescription, c client.RingChange) bool { return r.Partitions == c.Partitions }, []string{"staged"}},
-	{"abort", joins, func(*client.RingDescription, client.RingChange) bool { return true }, []string{"decided"}}, // it may have ended before
+	// Any resulting ring is valid, because the rebalance may finish before the abort.
+	{"abort", joins, func(*client.RingDescription, client.RingChange) bool { return true }, []string{"decided"}},
 	{"replace", func(m *moving) client.RingChange {
 		n := m.nodes[0]
 		n.Kill()
 		m.must(os.RemoveAll(n.Dir))
-		m.stage(client.RingChange{Kind: client.ReplaceNode, Node: n.Name}) // once it is dead to all; until then it is refused itself
+		// Staging waits until all peers consider the node dead. They would reject the restarted
+		// node before then.
+		m.stage(client.RingChange{Kind: client.ReplaceNode, Node: n.Name})
 		m.must(n.Start())
 		return client.RingChange{Kind: client.ReplaceNode, Node: n.Name}
 	}, hasMember, nil},
@@ -90,17 +94,18 @@ func hasMember(r *client.RingDescription, c client.RingChange) bool {
 	return memberOf(r, c.Node) != nil
 }
 
-// killStage is a moment of a change, and how it is seen who has come to it.
+// killStage is a stage of a rebalance at which a node can be killed.
 type killStage struct {
 	name string
-	// here says whether a node is there, in the move that has an epoch.
+	// here reports whether n has reached the stage in the rebalance that began at epoch. said is
+	// the node's log output since the change was staged.
 	here func(n *Node, said string, epoch uint64) bool
-	// not are the changes that have no such stage.
+	// not lists the changes that lack this stage.
 	not []string
 }
 
 var killStages = []killStage{
-	{"staged", nil, nil}, // whoever was asked
+	{"staged", nil, nil}, // kills a fixed node before the change is applied
 	{"decided", func(n *Node, said string, epoch uint64) bool {
 		return strings.Contains(said, fmt.Sprintf(`msg="epoch committed" server=%s epoch=%d `, n.Name, epoch))
 	}, nil},
@@ -127,17 +132,18 @@ func pulls(n *Node, said string, epoch uint64) bool {
 	return strings.Contains(said, fmt.Sprintf(`msg="streaming token ranges from their current owners" server=%s epoch=%d `, n.Name, epoch))
 }
 
-// pulled are the ranges that an epoch has a node fetch, and those that it has.
+// pulled returns the number of ranges that n must stream in an epoch, and how many are done.
 func pulled(n *Node, said string, epoch uint64) (ranges, done float64) {
 	if !pulls(n, said, epoch) {
 		return 0, 0
 	}
-	m, _ := probe.Metrics(context.Background(), n) // one that does not answer is at no stage
+	m, _ := probe.Metrics(context.Background(), n) // an unreachable node matches no stage
 	return m["starling_transfer_ranges"], m["starling_transfer_ranges_done"]
 }
 
-// TestKillDuringRebalance changes the ring in every way, and kills with SIGKILL whoever comes first to a certain stage of that. It is started again at
-// once. The change must go on and end, or be given up, all items must be there at strict quorums, and all replicas be alike.
+// TestKillDuringRebalance runs topology changes, sends SIGKILL to the first node that reaches a
+// given stage, and restarts it immediately. The change must complete or be aborted, all items must
+// be readable at strict quorum, and all replicas must be identical.
 func TestKillDuringRebalance(t *testing.T) {
 	long.Test(t)
 	m := startMoving(t)
@@ -153,13 +159,13 @@ func TestKillDuringRebalance(t *testing.T) {
 	}
 }
 
-// moving is a cluster whose ring changes.
+// moving is a test cluster that undergoes topology changes.
 type moving struct {
 	*Cluster
 	t     *testing.T
 	cl    *client.Client
-	nodes []*Node // the members, the latest last
-	comer int     // the number of the last that has come
+	nodes []*Node // members, in join order
+	comer int     // number in the name of the newest node
 }
 
 const (
@@ -168,7 +174,7 @@ const (
 )
 
 func startMoving(t *testing.T) *moving {
-	// The rate has a pull take some time, so that it can be seen.
+	// The low transfer rate makes streaming last long enough to be observed.
 	c := New(t, Options{Nodes: firstNodes, Args: []string{"--zone", "near", "--partitions", "32", "--transfer-rate", "128KiB", "--repair-interval", "0"}})
 	m := &moving{Cluster: c, t: t, cl: c.Client(), nodes: slices.Clone(c.Servers), comer: firstNodes}
 	m.eachItem(func(ctx context.Context, k client.Key) error {
@@ -204,7 +210,7 @@ func (m *moving) ring() *client.RingDescription {
 
 func (m *moving) last() *Node { return m.nodes[len(m.nodes)-1] }
 
-// newcomer starts a node that may become a member.
+// newcomer starts a new node without adding it to the ring.
 func (m *moving) newcomer() *Node {
 	m.comer++
 	n := m.NewExtraNode("n"+strconv.Itoa(m.comer), "--bootstrap-expect", "0")
@@ -213,7 +219,7 @@ func (m *moving) newcomer() *Node {
 	return n
 }
 
-// stage notes a change, once that is allowed.
+// stage stages a change, retrying until the cluster accepts it.
 func (m *moving) stage(c client.RingChange) {
 	m.t.Helper()
 	var err error
@@ -223,7 +229,7 @@ func (m *moving) stage(c client.RingChange) {
 	}, func() string { return fmt.Sprint(err) })
 }
 
-// change carries out one change of the ring, in which a node is killed at a stage; the zero stage: none.
+// change performs one topology change and kills a node at stage s, unless s is the zero value.
 func (m *moving) change(c ringChange, s killStage) {
 	m.t.Helper()
 	asked := c.ask(m)
@@ -272,7 +278,8 @@ func (m *moving) killAndStart(n *Node) {
 	m.must(n.Start())
 }
 
-// apply begins the move. Who was asked may be gone before it answers.
+// apply starts the rebalance. It also checks the epoch, because the node that handles the request
+// may die before it replies.
 func (m *moving) apply(begun uint64) {
 	m.t.Helper()
 	var err error
@@ -297,7 +304,8 @@ func (m *moving) abort() {
 	}, func() string { return fmt.Sprint(err) })
 }
 
-// settle waits until the ring is at rest as it was asked for, with nothing left to pull, to drop or to hand on.
+// settle waits until the ring reflects the requested change and no data remains to be streamed,
+// deleted or handed off.
 func (m *moving) settle(c ringChange, asked client.RingChange) {
 	m.t.Helper()
 	var why string

@@ -12,7 +12,8 @@ import (
 	"github.com/starling-db/starling/test/long"
 )
 
-// TestLostReply has puts carried out whose reply never arrives. The client tries again, and one version is there.
+// TestLostReply drops the replies to successful puts. The client's retry must not create a second
+// version.
 func TestLostReply(t *testing.T) {
 	long.Test(t)
 	c := New(t, Options{Nodes: 3})
@@ -25,7 +26,7 @@ func TestLostReply(t *testing.T) {
 	repeated := 0
 	for n := range puts {
 		key := client.NewKey(fmt.Sprint(lostKey, n), "")
-		// The ring is fetched anew after a failure; its reply must not be the one that is lost.
+		// The client refreshes the ring after a failure. Wait, so that this reply is not dropped.
 		time.Sleep(250 * time.Millisecond)
 		before := p.cuts.Load()
 		p.armed.Store(true)
@@ -45,13 +46,14 @@ func TestLostReply(t *testing.T) {
 		checkVersions(t, direct, key, "v")
 	}
 	t.Logf("%d puts lost their reply; %d retries found the write done", puts, repeated)
-	// A put at W=all is everywhere when its reply is on its way.
+	// With W=all, every replica has the write before the reply is sent.
 	if repeated != puts {
 		t.Errorf("%d of %d retries were told that the write had been done", repeated, puts)
 	}
 }
 
-// TestRetryOfReplaced repeats a put whose version has been replaced meanwhile: it must not come back.
+// TestRetryOfReplaced retries a put whose version has since been overwritten. The old version must
+// not be resurrected.
 func TestRetryOfReplaced(t *testing.T) {
 	long.Test(t)
 	c := New(t, Options{Nodes: 3})
@@ -79,7 +81,7 @@ func TestRetryOfReplaced(t *testing.T) {
 	checkVersions(t, cl, key, "new")
 }
 
-// checkVersions reads a key from all its owners and wants one version.
+// checkVersions checks that a read from all owners returns one version, with the given value.
 func checkVersions(t *testing.T, cl *client.Client, key client.Key, value string) {
 	t.Helper()
 	got, err := cl.Get(context.Background(), bucket, key, client.R(client.All), client.Strict())

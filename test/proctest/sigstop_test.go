@@ -11,8 +11,8 @@ import (
 	"github.com/starling-db/starling/test/long"
 )
 
-// TestStopped halts one node under load: its connections stay, and nothing comes from it. Sloppy writes go on, and
-// once it goes on itself all converges.
+// TestStopped sends SIGSTOP to one node under load, so that its connections stay open but silent.
+// Sloppy writes must keep succeeding, and the replicas must converge after the node resumes.
 func TestStopped(t *testing.T) {
 	long.Test(t)
 	c := New(t, Options{})

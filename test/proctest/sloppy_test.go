@@ -12,17 +12,17 @@ import (
 )
 
 const (
-	// detectionBound is how long the cluster may take to find out that nodes were killed; gossip takes two to four
-	// seconds by design.
+	// detectionBound is the time limit for detecting killed nodes. Gossip takes two to four seconds
+	// by design.
 	detectionBound = 8 * time.Second
-	// drainBound is how long hints may wait after the return of the nodes that they are for.
+	// drainBound is the time limit for delivering hints after their target nodes return.
 	drainBound = 30 * time.Second
 	// around is how long a load runs before and after a fault.
 	around = 3 * time.Second
 )
 
-// TestSloppy kills two of five nodes under load. Sloppy writes go on, nothing acknowledged is lost, and once the two
-// are back every owner holds the same.
+// TestSloppy kills two of five nodes under load. Sloppy writes must keep succeeding, no
+// acknowledged write may be lost, and the replicas must converge after the nodes restart.
 func TestSloppy(t *testing.T) {
 	long.Test(t)
 	c := New(t, Options{})

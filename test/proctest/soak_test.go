@@ -16,11 +16,12 @@ import (
 	"github.com/starling-db/starling/test/probe"
 )
 
-// figure is what must stay flat under load that lasts: growth of more than a fifth and this slack is a leak.
+// figure is a resource metric that must stay flat under sustained load. Growth of more than 20%
+// plus slack counts as a leak.
 type figure struct {
 	name, metric string
 	slack        float64
-	unit         float64 // to show it in
+	unit         float64 // divisor for display
 }
 
 var figures = []figure{
@@ -29,7 +30,8 @@ var figures = []figure{
 	{"open files", "process_open_fds", 20, 1},
 }
 
-// maxGrowth is the most by which the median of the last fifth may be above that of the first, besides the slack.
+// maxGrowth is the largest allowed ratio between the medians of the last and first fifths of the
+// run, before slack is added.
 const maxGrowth = 1.2
 
 const (
@@ -40,21 +42,21 @@ const (
 	soakKeys = 2000
 )
 
-// samples are the figures of one node, in the order of time.
+// samples is the time series of one node's resource metrics.
 type samples struct {
 	mu sync.Mutex
 	at []time.Time
-	of [][]float64 // by sample, by figure
+	of [][]float64 // indexed by sample, then by metric
 }
 
-// TestSoak runs load for as long as -soak says, with kills in between, and wants every node's figures flat. It begins
-// with a warm-up of a tenth of that time; the rest is five fifths, and nodes are killed in the three in the middle.
-// Two nodes are never killed, so that a leak has the whole time to show.
+// TestSoak runs a load for the duration given by -soak and checks that no node's resource usage
+// grows. The first tenth is warm-up. The rest is split into fifths, and nodes are killed during the
+// middle three. Two nodes are never killed, so that a leak can accumulate for the whole run.
 func TestSoak(t *testing.T) {
 	if *soakFlag <= 0 {
 		t.Skip("runs with -soak DURATION only; scripts/soak does that")
 	}
-	// Buffers that the warm-up fills: growing into the larger ones that are usual would look like a leak.
+	// Use buffers that fill during warm-up. Slowly filling larger ones would look like a leak.
 	c := New(t, Options{Args: []string{"--memtable-bytes", "1MiB", "--cache-bytes", "4MiB"}})
 	cl := c.Client()
 	opts := []client.CallOption{client.Consistency(client.Quorum), client.Timeout(2 * time.Second)}
@@ -85,7 +87,8 @@ func TestSoak(t *testing.T) {
 	t.Logf("every owner holds the same versions of %d items", compareDisks(t, c, cl))
 }
 
-// killInTurn kills one node after the other and brings each back, until a time. It returns how many it killed.
+// killInTurn kills and restarts the nodes round-robin until the deadline, and returns the kill
+// count.
 func killInTurn(c *Cluster, nodes []int, until time.Time) (kills int) {
 	for time.Until(until) > soakAway {
 		i := nodes[kills%len(nodes)]
@@ -98,7 +101,7 @@ func killInTurn(c *Cluster, nodes []int, until time.Time) (kills int) {
 	return kills
 }
 
-// sampleAll takes the figures of all nodes until finish is called.
+// sampleAll samples the resource metrics of all nodes until finish is called.
 func sampleAll(c *Cluster) (all []*samples, finish func()) {
 	stop := make(chan struct{})
 	var running sync.WaitGroup
@@ -126,7 +129,7 @@ func sampleAll(c *Cluster) (all []*samples, finish func()) {
 	return all, finish
 }
 
-// take adds a sample; a node that is away gives none.
+// take records one sample, unless the node is unreachable.
 func (s *samples) take(n *Node) {
 	m, err := probe.Metrics(context.Background(), n)
 	if err != nil {
@@ -141,7 +144,7 @@ func (s *samples) take(n *Node) {
 	s.at, s.of = append(s.at, time.Now()), append(s.of, row)
 }
 
-// median is that of a figure between two times, and false without samples.
+// median returns the median of a metric in [from, to), or false if there are no samples.
 func (s *samples) median(figure int, from, to time.Time) (float64, bool) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -158,7 +161,8 @@ func (s *samples) median(figure int, from, to time.Time) (float64, bool) {
 	return values[len(values)/2], true
 }
 
-// judge compares the first fifth with the last, as a table. A node without samples counts as one that grew.
+// judge compares the first and last fifths of the run. It returns a table of results and whether
+// any metric exceeded its limit. Missing samples count as growth.
 func judge(c *Cluster, all []*samples, warm time.Time, fifth time.Duration, ended time.Time) (table string, grew bool) {
 	var b strings.Builder
 	w := tabwriter.NewWriter(&b, 0, 0, 2, ' ', tabwriter.AlignRight)
@@ -177,6 +181,6 @@ func judge(c *Cluster, all []*samples, warm time.Time, fifth time.Duration, ende
 			_, _ = fmt.Fprintf(w, "%s\t%s\t%.0f\t%.0f\t%.0f\t%s\t\n", c.Node(i).Name, f.name, first/f.unit, last/f.unit, limit/f.unit, verdict)
 		}
 	}
-	_ = w.Flush() // into memory
+	_ = w.Flush() // writing to a strings.Builder cannot fail
 	return b.String(), grew
 }

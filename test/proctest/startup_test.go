@@ -15,7 +15,8 @@ import (
 	"github.com/starling-db/starling/test/probe"
 )
 
-// wantFailure runs a process that can't start, and wants it to say why.
+// wantFailure starts n and checks that it exits with an error, without a panic, and that its output
+// contains all the given strings.
 func wantFailure(t *testing.T, n *Node, says ...string) {
 	t.Helper()
 	if err := n.Start(); err != nil {
@@ -39,7 +40,8 @@ func wantFailure(t *testing.T, n *Node, says ...string) {
 	}
 }
 
-// TestDirectories starts servers on directories that are not theirs.
+// TestDirectories checks that a server rejects a data directory that is in use or belongs to
+// another cluster.
 func TestDirectories(t *testing.T) {
 	long.Test(t)
 	c := New(t, Options{Nodes: 1})
@@ -57,7 +59,7 @@ func TestDirectories(t *testing.T) {
 	c.WaitReady()
 }
 
-// members are the names of the nodes that a node knows.
+// members returns the node names in one node's local view of the cluster.
 func members(t *testing.T, cl *client.Client) (names []string) {
 	t.Helper()
 	s, err := cl.Status(context.Background(), client.LocalOnly())
@@ -70,7 +72,7 @@ func members(t *testing.T, cl *client.Client) (names []string) {
 	return names
 }
 
-// TestStrangers has nodes of other clusters gossip with this one. They stay out, and the reason is logged.
+// TestStrangers checks that gossip from other clusters is rejected and that the reason is logged.
 func TestStrangers(t *testing.T) {
 	long.Test(t)
 	c := New(t, Options{Nodes: 1})
@@ -85,7 +87,7 @@ func TestStrangers(t *testing.T) {
 			strings.Contains(n.ReadLog(), "cluster=another")
 	})
 
-	// One of the same name that was founded by itself: another cluster all the same.
+	// A separately bootstrapped cluster is a different cluster, even if it has the same name.
 	other := New(t, Options{Nodes: 1})
 	other.Terminate(WaitTimeout, 0)
 	twin := c.NewExtraNode("twin", "--dir", other.Node(0).Dir)
@@ -96,7 +98,7 @@ func TestStrangers(t *testing.T) {
 		return strings.Contains(n.ReadLog(), "belongs to a different cluster with the same name")
 	})
 
-	time.Sleep(2 * time.Second) // for either to come in after all
+	time.Sleep(2 * time.Second) // give either node time to be admitted by mistake
 	if got := members(t, c.Client()); !slices.Equal(got, []string{n.Name}) {
 		t.Errorf("the cluster has the nodes %v, want its own only", got)
 	}
@@ -108,11 +110,11 @@ func TestStrangers(t *testing.T) {
 	}
 }
 
-// drainTimeout is what the nodes of TestTerminate are given.
+// drainTimeout is the --drain-timeout of the nodes in TestTerminate.
 const drainTimeout = 30 * time.Second
 
-// TestTerminate ends one node after the other with SIGTERM under load. No write fails: what the node has taken it
-// answers, and what it does not take the client brings to another.
+// TestTerminate stops nodes one at a time with SIGTERM under load. No write may fail: the node
+// completes the requests it has accepted, and the client retries the rest on another node.
 func TestTerminate(t *testing.T) {
 	long.Test(t)
 	c := New(t, Options{Args: []string{"--drain-timeout", drainTimeout.String()}})

@@ -17,13 +17,14 @@ import (
 	"github.com/starling-db/starling/test/long"
 )
 
-// refusalBound is how long after detection a write may wait for its refusal, and how long a refusal may take from
-// then on. It holds for the median as it is. For each single one the machine's own delays come on top, as measured at
-// the same time on calls that ask no replica: a busy machine may let any call wait for longer than this.
+// refusalBound limits how long a write may take to be rejected once the failure has been detected.
+// It applies directly to the median. The limit for an individual write adds the scheduling delay,
+// measured concurrently on calls that contact no replica, because a busy machine can delay any call
+// beyond this bound.
 const refusalBound = 100 * time.Millisecond
 
-// TestStrict kills two of five nodes under strict load. Writes whose quorum is gone are refused at once and with
-// numbers, and nothing that was refused is ever read.
+// TestStrict kills two of five nodes under a strict-quorum load. Writes that lack a quorum must
+// fail fast with the required and live replica counts, and no rejected write may ever be read.
 func TestStrict(t *testing.T) {
 	long.Test(t)
 	c := New(t, Options{})
@@ -43,7 +44,7 @@ func TestStrict(t *testing.T) {
 	probed := writeProbes(t, c, gone, strict)
 	sleepUntil(t, killed.Add(*awayFlag))
 	returned := time.Now()
-	// The client sends a refused write to one other node, for a second opinion.
+	// The client retries a rejected write on one other node, so allow for the delay twice.
 	limit := refusalBound + 2*m.finish()
 	t.Logf("a call that asks no replica took up to %v: a refusal may take %v", m.worst, limit)
 	c.Restart(lost...)
@@ -59,7 +60,8 @@ func TestStrict(t *testing.T) {
 	t.Logf("after:  %s", summary(among(records, returned, time.Now())))
 	detected := d.avoided
 	if !*strictFiguresFlag {
-		detected = d.confirmed // on a busy machine survivors may be avoided for a moment, and be taken for the killed nodes
+		// On a busy machine, a survivor may be briefly suspected and mistaken for a killed node.
+		detected = d.confirmed
 	}
 	checkRefusals(t, among(records, time.Time{}, returned), gone, detected, limit)
 	checkTimes(t, "probes, one at a time", probed, limit)
@@ -72,7 +74,8 @@ func TestStrict(t *testing.T) {
 	t.Logf("every owner holds the same versions of %d items", compareDisks(t, c, cl))
 }
 
-// goneQuorum returns what tells whether a key has less than a quorum of owners left once some nodes are lost.
+// goneQuorum returns a predicate that reports whether a key lacks a quorum of owners when the nodes
+// in lost are down.
 func goneQuorum(c *Cluster, cl *client.Client, epoch *ring.Epoch, b client.Bucket, lost []int) func(client.Key) bool {
 	c.t.Helper()
 	status, err := cl.Status(context.Background())
@@ -96,7 +99,7 @@ func goneQuorum(c *Cluster, cl *client.Client, epoch *ring.Epoch, b client.Bucke
 	}
 }
 
-// machine measures how long calls take that need nothing but the machine.
+// machine measures scheduling delay as the worst latency of calls that contact no replica.
 type machine struct {
 	stop    context.CancelFunc
 	running sync.WaitGroup
@@ -135,7 +138,7 @@ func (m *machine) finish() time.Duration {
 // probes is how many writes writeProbes makes.
 const probes = 50
 
-// writeProbes writes, one at a time, keys whose quorum is gone.
+// writeProbes sequentially writes keys that lack a quorum and checks that each write is rejected.
 func writeProbes(t *testing.T, c *Cluster, gone func(client.Key) bool, opts []client.CallOption) (out []*record) {
 	t.Helper()
 	cl := c.Client()
@@ -154,7 +157,8 @@ func writeProbes(t *testing.T, c *Cluster, gone func(client.Key) bool, opts []cl
 	return out
 }
 
-// checkTimes says how long refusals took. With -strict-figures it wants a median within refusalBound and everything within limit.
+// checkTimes logs the latency of rejected writes. With -strict-figures, the median must be within
+// refusalBound and the maximum within limit.
 func checkTimes(t *testing.T, what string, records []*record, limit time.Duration) {
 	t.Helper()
 	s := longest(records)
@@ -165,7 +169,7 @@ func checkTimes(t *testing.T, what string, records []*record, limit time.Duratio
 	}
 }
 
-// checkRefusal wants the reason and the numbers.
+// checkRefusal checks that a write failed with QUORUM_UNAVAILABLE and the expected replica counts.
 func checkRefusal(t *testing.T, r *record) {
 	t.Helper()
 	var e *client.Error
@@ -175,10 +179,11 @@ func checkRefusal(t *testing.T, r *record) {
 	}
 }
 
-// forwardBudget is how long the first node that a write is forwarded to has for its answer.
+// forwardBudget is the timeout for the first attempt to forward a write.
 const forwardBudget = 500 * time.Millisecond
 
-// checkRefusals holds the load against the moment at which the survivors knew.
+// checkRefusals checks that writes without a quorum were promptly rejected once the survivors had
+// detected the failure.
 func checkRefusals(t *testing.T, records []*record, gone func(client.Key) bool, detected time.Time, limit time.Duration) {
 	t.Helper()
 	var refusals []*record
@@ -198,7 +203,7 @@ func checkRefusals(t *testing.T, records []*record, gone func(client.Key) bool, 
 			continue
 		}
 		if r.Outcome == history.Unknown && r.end.Sub(r.start) >= forwardBudget && !*strictFiguresFlag {
-			continue // on a busy machine a node that was asked to coordinate may not answer in time: nobody knows then what it did
+			continue // on a busy machine, forwarding may time out and leave the outcome unknown
 		}
 		checkRefusal(t, r)
 		refusals = append(refusals, r)

@@ -10,7 +10,8 @@ import (
 	"github.com/starling-db/starling/test/probe"
 )
 
-// BenchmarkTLS compares what operations cost nodes with TLS and rights with what they cost others: the medians of five turns each.
+// BenchmarkTLS compares server CPU time per operation with and without TLS and authorization. It
+// reports the medians of five interleaved runs.
 func BenchmarkTLS(b *testing.B) {
 	plain, guarded := New(b, Options{Nodes: 3, Name: "plain"}), New(b, Options{Nodes: 3, Name: "guarded"})
 	certs := guarded.makeCerts("init", "--cluster", guarded.Name)

@@ -27,8 +27,9 @@ import (
 	"github.com/starling-db/starling/test/workload"
 )
 
-// TestMoveToTLS has a cluster go from plaintext to TLS and back, node by node and under load, while one node of each round is killed. Then it asks
-// for TLS everywhere, and lets in nobody without a certificate.
+// TestMoveToTLS migrates a cluster from plaintext to TLS and back with rolling restarts under load,
+// killing one node in each pass. It then requires TLS on all ports and checks that unauthenticated
+// callers are rejected.
 func TestMoveToTLS(t *testing.T) {
 	long.Test(t)
 	c := New(t, Options{})
@@ -70,11 +71,11 @@ func TestMoveToTLS(t *testing.T) {
 		if round == 1 && c.sum("starling_requests_refused_later_total") == 0 {
 			t.Error("nobody would be rejected, though the load has no certificate")
 		}
-		if round == 1 { // all have TLS: they share keys, and use the first after a minute
+		if round == 1 { // all nodes have TLS: they share gossip keys and activate one after a minute
 			c.Within(2*WaitTimeout, "gossip is encrypted on all nodes", func() bool { return c.sum("starling_gossip_sealed") == float64(c.Size()) },
 				func() string { return fmt.Sprintf("on %v of %d", c.sum("starling_gossip_sealed"), c.Size()) })
 		}
-		if mode != nil { // clients can change over in between
+		if mode != nil { // clients can switch to TLS during the migration
 			if out, err := c.starling("set", "round", fmt.Sprint(round), "--cert-dir", certs, "-w", "all", "--strict"); err != nil {
 				t.Errorf("round %d: with TLS: %v: %s", round, err, out)
 			}
@@ -103,7 +104,8 @@ func TestMoveToTLS(t *testing.T) {
 	c.checkLogins(t, certs)
 }
 
-// mixedLoad has clients work on all kinds of buckets, and counts the calls that fail although they were tried again.
+// mixedLoad starts a workload on sibling and LWW buckets and counts calls that fail despite
+// retries.
 func (c *Cluster) mixedLoad(t *testing.T, failed *atomic.Int64, opts ...client.Option) *workload.Load {
 	t.Helper()
 	l, err := workload.Start(t.Context(), probe.ClientAddrs(c.Servers), workload.Options{
@@ -121,7 +123,7 @@ func (c *Cluster) mixedLoad(t *testing.T, failed *atomic.Int64, opts ...client.O
 	return l
 }
 
-// absence is that a node did not run.
+// absence is a period during which a node was down.
 type absence struct {
 	name        string
 	from, until time.Time
@@ -129,7 +131,7 @@ type absence struct {
 
 var death = regexp.MustCompile(`time=(\S+) .*msg="peer state changed" .*node=(\S+) from=\S+ to=dead`)
 
-// checkDeaths fails for each node that another one took for dead while it ran.
+// checkDeaths fails the test if any node was declared dead while it was running.
 func (c *Cluster) checkDeaths(t *testing.T, down []absence) {
 	t.Helper()
 	for i := range c.Size() {
@@ -145,7 +147,7 @@ func (c *Cluster) checkDeaths(t *testing.T, down []absence) {
 	}
 }
 
-// makeCerts runs starling cert, and returns the directory that it has made.
+// makeCerts runs `starling cert` and returns the output directory.
 func (c *Cluster) makeCerts(args ...string) string {
 	c.t.Helper()
 	dir := filepath.Join(c.t.TempDir(), "certs")
@@ -209,7 +211,7 @@ func (c *Cluster) checkCredentials(t *testing.T, certs string) {
 		}
 	}
 
-	var logs strings.Builder // of all nodes: any of them may have answered
+	var logs strings.Builder // from all nodes, since any of them may have served a request
 	for i := range c.Size() {
 		log, err := os.ReadFile(c.Node(i).LogFile)
 		must(t, err)
@@ -268,7 +270,8 @@ func (c *Cluster) checkCredentials(t *testing.T, certs string) {
 	}
 }
 
-// staysOpen reports whether a port goes on with who shows a certificate. With TLS 1.3 the other side hears of a refusal after its own handshake.
+// staysOpen reports whether addr accepts a connection that presents cert. In TLS 1.3, a client
+// learns of a rejection only after its side of the handshake has completed.
 func staysOpen(t *testing.T, addr string, cert *tls.Certificate) bool {
 	t.Helper()
 	config := &tls.Config{InsecureSkipVerify: true}

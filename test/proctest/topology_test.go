@@ -20,27 +20,29 @@ import (
 
 var reshapeFlag = flag.Int("reshape-items", 2000, "how many items of 1 KiB TestTopologyChanges stores before nodes come and go")
 
-// How long a move takes beside clients depends on the number of ranges as long as there are few items.
+// With few items, the duration of a rebalance under load depends on the number of ranges.
 var reshapePartitionsFlag = flag.Int("reshape-partitions", 64, "how many partitions the cluster of TestTopologyChanges has")
 
-// A machine that servers and clients share has to have room for three more servers: what a move costs can't be told where they wait for
-// processors anyway.
+// Servers and clients share one machine, which needs spare capacity for three more servers. The
+// cost of a rebalance cannot be measured if the CPUs are already saturated.
 var reshapePauseFlag = flag.Duration("reshape-pause", 40*time.Millisecond, "how long each writer of registers waits after a write in TestTopologyChanges")
 
-// reshapeRate is how many operations of clients are due a second, beside those that look for what is lost or stale.
+// reshapeRate is the measured load in operations per second. It excludes the register workload,
+// which detects lost writes and stale reads.
 const reshapeRate = 100
 
-// TestTopologyChanges has a cluster of five grow to eight, one node replaced by itself with an empty disk, and three leave, under load at
-// strict quorums. No acknowledged write may be lost, no read be stale, and no operation fail that the client tries again; in the end
-// those that have left have ended by themselves, and all replicas are alike.
+// TestTopologyChanges grows a cluster from five to eight nodes, replaces one node's disk with an
+// empty one, and decommissions three nodes, all under a strict-quorum load. No acknowledged write
+// may be lost, no read may be stale, and no operation may fail after retries. In the end, the
+// departed nodes must have exited and all replicas must be identical.
 func TestTopologyChanges(t *testing.T) {
 	long.Test(t)
-	// A node verifies all its records for the first time soon after its start. That is not what a move costs.
+	// Disable the scrub that runs soon after startup, so that it does not count as rebalance cost.
 	c := New(t, Options{Args: []string{"--scrub-rate", "0", "--partitions", fmt.Sprint(*reshapePartitionsFlag)}})
 	tr := newTraffic(c)
 	storeItems(t, tr, *reshapeFlag)
 	cl := c.Client()
-	r := startRegisters(c) // before anything is measured: they are more load than what is
+	r := startRegisters(c) // start before the baseline: this load exceeds the measured one
 	s := watchStalls(t)
 
 	var names []string
@@ -51,10 +53,10 @@ func TestTopologyChanges(t *testing.T) {
 		}
 		names = append(names, n.Name)
 	}
-	rest := c.rest(tr, "five") // with all the processes that share this machine later
+	rest := c.rest(tr, "five") // the baseline includes the three extra processes
 	c.move(tr, cl, s, rest, "three join", func() []client.RingChange { return eachNode(client.AddNode, names...) })
 
-	rest = c.rest(tr, "eight") // more members are more work on this machine, whether the ring moves or not
+	rest = c.rest(tr, "eight") // more members add load, even without a rebalance
 	lost := c.Node(1)
 	c.Kill9(1)
 	if err := os.RemoveAll(lost.Dir); err != nil {
@@ -91,7 +93,7 @@ func eachNode(kind client.RingChangeKind, names ...string) []client.RingChange {
 	return out
 }
 
-// rest is how operations do while the ring does not move.
+// rest measures baseline latency while no rebalance is running.
 func (c *Cluster) rest(tr *traffic, members string) phase {
 	c.t.Helper()
 	p := tr.open(reshapeRate, *loadTimeFlag)
@@ -99,8 +101,8 @@ func (c *Cluster) rest(tr *traffic, members string) phase {
 	return p
 }
 
-// move stages changes, applies them, and waits until the ring has moved, under load. The times that operations take are compared with
-// those of the same cluster at rest.
+// move stages and applies changes, and runs a load until the rebalance completes. It compares the
+// latency with the baseline in rest.
 func (c *Cluster) move(tr *traffic, cl *client.Client, s *stalls, rest phase, what string, changes func() []client.RingChange) {
 	c.t.Helper()
 	ctx, cancel := context.WithTimeout(context.Background(), 10*time.Minute)
@@ -149,7 +151,7 @@ func (c *Cluster) move(tr *traffic, cl *client.Client, s *stalls, rest phase, wh
 	}
 }
 
-// registers are items with one writer each, who reads its own writes.
+// registers is a workload of single-writer items that checks read-your-writes consistency.
 type registers struct {
 	stop    context.CancelFunc
 	running sync.WaitGroup
@@ -176,7 +178,8 @@ func startRegisters(c *Cluster) *registers {
 	return r
 }
 
-// write reads a register of the writer's, which must hold just what was written last, and replaces that.
+// write cycles through one writer's registers. It checks that each holds exactly the last value
+// written, and then overwrites it.
 func (r *registers) write(ctx context.Context, cl *client.Client, writer int) {
 	const each = 25
 	var last [each]string
@@ -200,7 +203,7 @@ func (r *registers) write(ctx context.Context, cl *client.Client, writer int) {
 		value := fmt.Sprintf("%d.%d", writer, n)
 		if _, err := cl.Put(work, bucket, key, []byte(value), append(strict, client.WithContext(got.Context))...); err != nil {
 			r.fault("%v: write: %v", key, err)
-			return // whether it is there is not known
+			return // the outcome of the write is unknown
 		}
 		last[at] = value
 		r.writes.Add(1)

@@ -26,7 +26,8 @@ var (
 	strictFiguresFlag = flag.Bool("strict-figures", false, "hold what is measured against what is promised of a machine that does nothing else")
 )
 
-// inBound says how long something took. With -strict-figures it fails the test when that was too long; without, the machine may be busy.
+// inBound logs a duration and its limit. It enforces the limit only with -strict-figures, because
+// the machine may otherwise be busy.
 func inBound(t testing.TB, what string, took, most time.Duration) {
 	t.Helper()
 	t.Logf("%s after %v; %v is promised", what, took.Round(time.Millisecond), most)
@@ -40,28 +41,29 @@ const (
 	loadBucket = "load"
 	loadKeys   = 4000
 	loadValue  = 200 // bytes
-	// inTime is how long an operation may take; one that takes longer has failed.
+	// inTime is the operation timeout. A slower operation counts as failed.
 	inTime = time.Second
 	// loadClients is how many clients share the load, each with connections of its own.
 	loadClients = 16
 )
 
-// traffic makes strict operations at quorum, half of them reads, through the client library. Its phases are closed (so
-// many callers, each waits for its answer) or open (so many arrivals a second, whoever waits).
+// traffic generates strict-quorum operations, half of them reads, through the client library. A
+// phase is either closed-loop (a fixed number of callers) or open-loop (a fixed arrival rate).
 type traffic struct {
 	t       testing.TB
 	clients []*client.Client
 	value   []byte
 }
 
-// sample is one operation; it began when it was due, not when it got its turn.
+// sample is the result of one operation. Latency is measured from the scheduled start, to avoid
+// coordinated omission.
 type sample struct {
 	start time.Time
 	took  time.Duration
 	err   error
 }
 
-// phase is what a time of traffic brought.
+// phase holds the samples from one period of traffic.
 type phase struct {
 	samples []sample
 	lasted  time.Duration
@@ -83,7 +85,7 @@ func newTraffic(c *Cluster) *traffic {
 	return tr
 }
 
-// do makes one operation.
+// do performs one random read or write that was scheduled to start at due.
 func (tr *traffic) do(caller int, due time.Time) sample {
 	ctx, cancel := context.WithDeadline(context.Background(), due.Add(inTime))
 	defer cancel()
@@ -98,7 +100,7 @@ func (tr *traffic) do(caller int, due time.Time) sample {
 	return sample{start: due, took: time.Since(due), err: err}
 }
 
-// closed has so many callers make one operation after the other.
+// closed runs a closed-loop load for d: each caller issues one operation at a time.
 func (tr *traffic) closed(callers int, d time.Duration) phase {
 	each := make([][]sample, callers)
 	var running sync.WaitGroup
@@ -114,8 +116,8 @@ func (tr *traffic) closed(callers int, d time.Duration) phase {
 	return phase{samples: slices.Concat(each...), lasted: time.Since(begun)}
 }
 
-// open starts so many operations a second, each on time, however many are still under way: at most those that arrive
-// within inTime.
+// open runs an open-loop load for d: operations start on schedule, regardless of how many are in
+// flight. Only the operation timeout bounds that number.
 func (tr *traffic) open(perSecond float64, d time.Duration) phase {
 	var mu sync.Mutex
 	var p phase
@@ -144,7 +146,7 @@ func (tr *traffic) open(perSecond float64, d time.Duration) phase {
 	return p
 }
 
-// during are the operations that began in [from, to).
+// during returns the operations that started in [from, to).
 func (p phase) during(from, to time.Time) phase {
 	out := phase{lasted: to.Sub(from)}
 	for _, s := range p.samples {
@@ -164,15 +166,15 @@ func (p phase) succeeded() (n int) {
 	return n
 }
 
-// share is the part of the operations that succeeded in time.
+// share returns the fraction of operations that succeeded within the timeout.
 func (p phase) share() float64 {
 	return float64(p.succeeded()) / float64(max(1, len(p.samples)))
 }
 
-// rate is how many succeeded in time, a second.
+// rate returns the number of operations per second that succeeded within the timeout.
 func (p phase) rate() float64 { return float64(p.succeeded()) / p.lasted.Seconds() }
 
-// percentile is that of the times that the operations took, the failed ones included.
+// percentile returns the given latency quantile (0 to 1), including failed operations.
 func (p phase) percentile(share float64) time.Duration {
 	if len(p.samples) == 0 {
 		return 0
@@ -203,7 +205,7 @@ func (p phase) errors() string {
 	return text
 }
 
-// honest fails the test for operations that ended otherwise than done, refused or late.
+// honest fails the test on any error other than unavailability, overload or a timeout.
 func (p phase) honest(t testing.TB) {
 	t.Helper()
 	for _, s := range p.samples {
@@ -217,7 +219,7 @@ func (p phase) honest(t testing.TB) {
 	}
 }
 
-// serves waits until a hundred items are written and read at strict quorums, however busy the machine is.
+// serves writes and reads back 100 items at strict quorum, retrying to tolerate a busy machine.
 func (tr *traffic) serves() {
 	tr.t.Helper()
 	cl, opts := tr.clients[0], []client.CallOption{client.Consistency(client.Quorum), client.Strict()}
@@ -246,7 +248,7 @@ func (p phase) String() string {
 		p.percentile(0.5).Round(10*time.Microsecond), p.percentile(0.99).Round(10*time.Microsecond), p.percentile(1).Round(time.Millisecond))
 }
 
-// median is the middle one, the lower of two.
+// median returns the median, or the lower middle value if the count is even.
 func median(values []float64) float64 {
 	sorted := slices.Sorted(slices.Values(values))
 	return sorted[(len(sorted)-1)/2]

@@ -10,14 +10,15 @@ import (
 	"github.com/starling-db/starling/test/probe"
 )
 
-// detection is when the survivors of a fault knew of it.
+// detection records when the surviving nodes detected a failure.
 type detection struct {
-	// avoided: every survivor has stopped using the lost nodes. confirmed: gossip has declared them dead, everywhere.
+	// avoided is when the last survivor stopped using the lost nodes, and confirmed is when the
+	// last survivor declared them dead.
 	avoided, confirmed time.Time
 }
 
-// detect watches how the survivors find that others are gone. It returns when all of them are sure, or the limit has
-// passed; what was not seen by then is zero.
+// detect polls the survivors until all have declared the lost nodes dead, or until limit has
+// elapsed. The time of an event that was not observed is zero.
 func detect(c *Cluster, lost int, survivors []int, limit time.Duration) detection {
 	var d detection
 	var mu sync.Mutex
