@@ -12,8 +12,9 @@ import (
 	"github.com/starling-db/starling/test/long"
 )
 
-// TestReadyNodesTakePuts founds clusters and asks each node for a put, once, at the moment at which it says that it is ready. Soon after,
-// all see each other so. That must not depend on packets of gossip, of which some never arrive: in half of the clusters none does.
+// TestReadyNodesTakePuts bootstraps clusters and sends each node one put, without retries, as soon
+// as it reports ready. Soon afterward, all nodes must see each other as ready. Neither may depend
+// on gossip packets, which are unreliable, so half of the clusters drop all of them.
 func TestReadyNodesTakePuts(t *testing.T) {
 	long.Test(t)
 	for _, loss := range []float64{0, 1} {
@@ -33,7 +34,7 @@ func foundAndPut(t *testing.T, seed uint64, loss float64) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	defer time.Sleep(time.Minute) // memberlist's probes end by their own deadline
+	defer time.Sleep(time.Minute) // wait for in-flight memberlist probes to time out
 	defer c.close()
 	var putting sync.WaitGroup
 	defer putting.Wait()

@@ -330,7 +330,7 @@ func (c *cluster) notReadyReason(want []int) string {
 	return ""
 }
 
-// hints counts the hints that are left on the nodes, by the node that holds them.
+// hints returns the number of pending hints on each node that has any.
 func (c *cluster) hints(want []int) (map[string]int, error) {
 	left := map[string]int{}
 	for _, i := range want {

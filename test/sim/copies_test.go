@@ -10,13 +10,14 @@ import (
 	"github.com/starling-db/starling/storage"
 )
 
-// copies are on which disks each item is, whether their nodes run or not, as the logs of the stores tell it. Of no item that is watched may
-// there ever be fewer than there have been, up to as many as are wanted.
+// copies uses each store's WAL to track which disks hold each item, including the disks of stopped
+// nodes. It checks the invariant that a watched item's replica count never falls below its earlier
+// maximum, capped at the target count.
 type copies struct {
 	mu     sync.Mutex
-	on     map[string]map[int]bool // by the item's key in the store
+	on     map[string]map[int]bool // set of nodes, by storage key
 	want   map[string]int
-	have   map[string]int // the most that there have been, up to what is wanted
+	have   map[string]int // highest replica count so far, capped at want
 	faults []string
 }
 
@@ -24,7 +25,7 @@ func newCopies() *copies {
 	return &copies{on: map[string]map[int]bool{}, want: map[string]int{}, have: map[string]int{}}
 }
 
-// watch counts the copies of an item from now on.
+// watch starts enforcing the invariant for an item, with a target of want replicas.
 func (c *copies) watch(k storage.Key, want int) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -33,8 +34,8 @@ func (c *copies) watch(k storage.Key, want int) {
 	c.check(key)
 }
 
-// note takes in what a node has written to its log. A copy counts from when it is synced until its end is written, for what is written
-// outlives the process.
+// note applies a node's WAL entries. A replica counts from the sync of its write until its deletion
+// is written, because even an unsynced deletion can survive a process crash.
 func (c *copies) note(node int, entries []walEntry, synced bool) {
 	there := map[string]bool{}
 	for _, w := range entries {
@@ -77,7 +78,7 @@ func (c *copies) disks(key string) (names []string) {
 	return names
 }
 
-// found is what is on a disk.
+// found updates the tracked replicas of keys from a node's actual store.
 func (c *copies) found(node int, s *storage.Store, keys []storage.Key) error {
 	for _, k := range keys {
 		state, err := s.Get(context.Background(), k)
@@ -91,7 +92,7 @@ func (c *copies) found(node int, s *storage.Store, keys []storage.Key) error {
 	return nil
 }
 
-// lost: a disk is gone before anything is watched, and with it what was on it.
+// lost forgets all replicas on a destroyed disk. It must be called before any item is watched.
 func (c *copies) lost(node int) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -100,9 +101,9 @@ func (c *copies) lost(node int) {
 	}
 }
 
-// differ says in what a node's store is not as its log has told.
+// differ returns an error if a node's store disagrees with the state derived from its WAL.
 func (c *copies) differ(node int, s *storage.Store, keys []storage.Key) error {
-	if err := s.SetMeta("looked at", []byte{1}); err != nil { // it is synced, and all before it
+	if err := s.SetMeta("looked at", []byte{1}); err != nil { // also syncs all earlier writes
 		return err
 	}
 	for _, k := range keys {

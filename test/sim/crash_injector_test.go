@@ -5,23 +5,24 @@ import (
 	"sync"
 )
 
-// A node that is about to sync what it has written ends in two ways: the power goes, and that is lost, or it is killed, and that is kept.
+// The two ways to crash just before a sync: a power failure loses the unsynced writes, whereas a
+// process kill keeps them.
 const lost, kept = "lost", "kept"
 
-// killer crashes nodes at steps of what they do together, and counts these.
+// killer counts protocol steps and crashes nodes at selected ones.
 type killer struct {
 	c *cluster
-	// ended is told that a node has crashed.
+	// ended is called after a node has crashed.
 	ended func(node int)
 
 	mu    sync.Mutex
 	armed bool
-	todo  []step // to crash at, and still to come
+	todo  []step // crash points not yet reached
 	count map[step]int
-	seen  []step // all that have come, in their order
+	seen  []step // all steps reached, in order
 }
 
-// pass counts a step, and crashes the node if this is one of those.
+// pass records a step and crashes the node if the step is a pending crash point.
 func (k *killer) pass(at step, node int) {
 	k.mu.Lock()
 	if !k.armed {
@@ -55,14 +56,14 @@ func (k *killer) arm(armed bool) {
 	k.armed = armed
 }
 
-// saw reports whether a step of a kind has come.
+// saw reports whether a step of the given kind has occurred.
 func (k *killer) saw(kind string) bool {
 	k.mu.Lock()
 	defer k.mu.Unlock()
 	return slices.ContainsFunc(k.seen, func(s step) bool { return s.kind == kind })
 }
 
-// left are the steps that have not come.
+// left returns the crash points that were not reached.
 func (k *killer) left() []step {
 	k.mu.Lock()
 	defer k.mu.Unlock()

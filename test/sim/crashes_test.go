@@ -18,12 +18,12 @@ import (
 	"github.com/starling-db/starling/test/long"
 )
 
-// operation is what the test asks of the ring.
+// operation is a topology change under test.
 type operation struct {
 	name   string
 	change *pb.RingChange
-	want   []int // the members in the end; nil: it is aborted, unless it has ended before
-	// is says whether the ring is as it was asked for, where its members don't tell.
+	want   []int // final members; nil aborts the change, unless it finishes first
+	// is reports whether a change that does not affect membership has been applied. It may be nil.
 	is func(*pb.DescribeRingResponse) bool
 }
 
@@ -52,18 +52,18 @@ var operations = []operation{
 var (
 	writing = []string{lost, kept}
 	talking = []string{asks, answers}
-	moving  = []string{"join", "leave", "remove", "replace", "weight", "zone", "abort"} // a split moves nothing
-	leaving = []string{"join", "leave", "weight", "zone", "abort"}                      // somebody lives who owns less in the end
+	moving  = []string{"join", "leave", "remove", "replace", "weight", "zone", "abort"} // a split moves no data
+	leaving = []string{"join", "leave", "weight", "zone", "abort"}                      // a live node gives up ranges
 )
 
-// stages are what a move goes through. At each of them nodes crash: just before they sync it, just after, or the one who asks and the one
-// who answers.
+// stages lists the stages of a rebalance at which nodes crash. At a disk write, the crash either
+// loses or keeps the write. At a message, either the requester or the responder crashes.
 var stages = []struct {
 	name string
 	kind string
 	at   []string
-	of   []string // the operations that come to it; nil: all
-	late bool     // in the midst of it as well: there are many of the kind
+	of   []string // operations that reach this stage; nil means all
+	late bool     // the step repeats, so also crash at its middle occurrence
 }{
 	{name: "changes are staged", kind: staged, at: writing},
 	{name: "an epoch is proposed", kind: "PREPARE", at: talking},
@@ -85,12 +85,13 @@ var stages = []struct {
 	{name: "the node is gone", kind: gone, at: writing, of: []string{"leave", "abort"}},
 }
 
-// crashesTogether is how many nodes crash in one run, one after the other, at stages that are far from each other.
+// crashesTogether is the maximum number of crashes per run. They occur at widely separated stages.
 const crashesTogether = 4
 
-// TestCrashAtEachRebalanceStep has the ring change in every way, and crashes nodes at each stage of that. They are back within seconds. The ring must
-// come to be as it was asked for, and in the end each item must be where it belongs. And at no moment may an item be on fewer disks than before:
-// on three, or on two where one is lost, until the move has made the third copy.
+// TestCrashAtEachRebalanceStep runs every kind of topology change and crashes nodes at each stage,
+// restarting them within seconds. The change must complete, and each item must end up on exactly
+// its owners. An item's replica count must never drop: it stays at three or, if a disk was lost
+// beforehand, at two until the rebalance creates the third replica.
 func TestCrashAtEachRebalanceStep(t *testing.T) {
 	long.Test(t)
 	for _, op := range operations {
@@ -106,9 +107,9 @@ func TestCrashAtEachRebalanceStep(t *testing.T) {
 				t.Run(fmt.Sprint(at), func(t *testing.T) {
 					t.Parallel()
 					_, left := op.run(t, at...)
-					for _, one := range left { // a crash before it may have changed how often there is such a step
+					for _, one := range left { // an earlier crash may have changed the step counts
 						never := []step{one}
-						for tries := 0; len(never) > 0 && tries < 5; tries++ { // how far a move gets before it is given up varies
+						for tries := 0; len(never) > 0 && tries < 5; tries++ { // progress before an abort varies
 							_, never = op.run(t, one)
 						}
 						if len(never) > 0 {
@@ -121,7 +122,7 @@ func TestCrashAtEachRebalanceStep(t *testing.T) {
 	}
 }
 
-// steps are those at which nodes are to crash, in the order in which they were seen.
+// steps selects crash points from the steps of a crash-free run, in order of occurrence.
 func (op operation) steps(t *testing.T, seen []step) (out []step) {
 	for _, s := range stages {
 		if s.of != nil && !slices.Contains(s.of, op.name) {
@@ -148,7 +149,8 @@ func (op operation) steps(t *testing.T, seen []step) (out []step) {
 	return out
 }
 
-// run carries the operation out, with crashes at some steps. It returns the steps that came, and those that did not.
+// run performs the operation with crashes at the given steps. It returns all steps that occurred
+// and the crash points that were not reached.
 func (op operation) run(t *testing.T, at ...step) (seen, left []step) {
 	synctest.Test(t, func(t *testing.T) {
 		m := newMover(t, false, slices.Clone(at)...)
@@ -158,7 +160,7 @@ func (op operation) run(t *testing.T, at ...step) (seen, left []step) {
 	return seen, left
 }
 
-// carryOut writes items, has the ring change, and watches the copies meanwhile.
+// carryOut writes items and performs the topology change while tracking their replica counts.
 func (m *mover) carryOut(op operation) {
 	for i := range 32 {
 		m.put(fmt.Sprint("item-", i))
@@ -175,9 +177,9 @@ func (m *mover) carryOut(op operation) {
 		if op.name == "replace" {
 			m.in.activate(leaver)
 		}
-		time.Sleep(15 * time.Second) // until all know that it is dead
+		time.Sleep(15 * time.Second) // wait until all nodes have declared it dead
 	}
-	time.Sleep(5 * time.Second) // until all see who has come
+	time.Sleep(5 * time.Second) // wait for gossip to announce any new node
 	_, err := m.o.awaitStable(context.Background())
 	m.must(err)
 	for _, k := range m.keys {
@@ -190,7 +192,7 @@ func (m *mover) carryOut(op operation) {
 		return m.ended(op)
 	})
 	m.arm(false)
-	if op.want == nil && m.rounds.c.running(leaver) != nil { // what was given up can be tried again
+	if op.want == nil && m.rounds.c.running(leaver) != nil { // an aborted change can be retried
 		op.want = []int{0, 1, 2, comer}
 		m.ask(op)
 		m.await("the ring is as it was asked for", 3*time.Minute, func() error {
@@ -208,7 +210,8 @@ func (m *mover) carryOut(op operation) {
 	}
 }
 
-// standIn has the one who leaves hold an item for an owner that lacks it, and not come to hand it over before it has left.
+// standIn stores a hint on the leaving node for an owner that lacks the item, and blocks hinted
+// handoff until the node has left the ring.
 func (m *mover) standIn() {
 	var k storage.Key
 	for i := 0; k.Partition == nil || slices.Contains(m.owners(k), leaver); i++ {
@@ -231,10 +234,11 @@ func (m *mover) standIn() {
 	m.keys = append(m.keys, k)
 }
 
-// ask begins a move, and gives it up if that is wanted. Nobody need hear of it who crashes meanwhile: ended looks.
+// ask starts the rebalance, and aborts it if op requires that. Errors are only traced, because a
+// crash can lose the request; the completion check then resubmits it.
 func (m *mover) ask(op operation) {
 	patience := 3 * time.Second
-	if op.want == nil { // then it is not asked for again, and a node that has just started can be out of reach for a while
+	if op.want == nil { // not resubmitted, and a newly started node may be briefly unreachable
 		patience = 20 * time.Second
 	}
 	ctx, cancel := context.WithTimeout(context.Background(), patience)
@@ -249,7 +253,8 @@ func (m *mover) ask(op operation) {
 	m.rounds.c.trace.add(clients, "asked for %v: %v", op.change.GetKind(), err)
 }
 
-// ended says what is not as it should be in the end. Where the ring rests and is not what was asked for, it is asked again.
+// ended returns nil if the operation has completed, and otherwise the reason it has not. If the
+// ring is stable but does not reflect the change, it resubmits the change.
 func (m *mover) ended(op operation) error {
 	ctx, cancel := context.WithTimeout(context.Background(), 5*time.Second)
 	defer cancel()
@@ -271,21 +276,24 @@ func (m *mover) ended(op operation) error {
 	if why := m.o.stabilizeStep(ctx, view, 0); why != "" {
 		return errors.New(why)
 	}
-	for _, i := range m.all() { // what was dropped reaches the log with the next write that is synced, and that is a step as well
+	// Deletions reach the WAL only with the next synced write. Force one, because that is also a
+	// crash point.
+	for _, i := range m.all() {
 		if n := m.rounds.c.running(i); n != nil {
 			m.rounds.c.trace.add(hostID(i), "has written all: %v", n.Store().SetMeta("written", nil))
 		}
 	}
-	time.Sleep(time.Second) // until nodes that crash at that step are down
+	time.Sleep(time.Second) // wait for any crash at that step
 	for _, i := range m.all() {
 		if m.rounds.c.running(i) == nil {
-			return fmt.Errorf("%s is down", nodeName(i)) // one that has left comes back, too, until it has handed over what it holds
+			// A departed node is restarted too, until it has handed off its data.
+			return fmt.Errorf("%s is down", nodeName(i))
 		}
 	}
 	return nil
 }
 
-// waitedFor reports whether some node knows another one to have departed, and not yet to be gone.
+// waitedFor reports whether any node's metadata lists the given node as departed but not yet gone.
 func (m *mover) waitedFor(node int) bool {
 	id := hex.EncodeToString(m.idOf(node))
 	m.looking.Lock()

@@ -6,10 +6,11 @@ import (
 	"github.com/starling-db/starling/test/long"
 )
 
-// TestDatacenters runs clusters of two datacenters whose clients work at levels that go by those. What levels promise each
-// other holds for them as for numbers.
+// TestDatacenters runs two-datacenter clusters whose clients use datacenter-aware consistency
+// levels. These must give the same quorum intersection guarantees as numeric levels.
 func TestDatacenters(t *testing.T) {
 	long.Test(t)
-	still := func(p *Plan) bool { return len(p.Moves) == 0 } // what levels come to would change with the ring
+	// Skip plans with topology changes, which would alter the quorum sizes of these levels.
+	still := func(p *Plan) bool { return len(p.Moves) == 0 }
 	runSeeds(t, min(*seeds, 10), still, (*Plan).InDatacenters)
 }

@@ -22,32 +22,35 @@ import (
 
 var deletesFlag = flag.Int("deletes", 500, "how many items TestDeletedStaysDeleted deletes")
 
-// purgeWithin is two rounds, and the time that a tombstone must be old to go: the longest write, a retry window, the
-// offset of clocks, and the time that gossip and the purge itself take.
+// purgeWithin bounds the time until a tombstone is purged: two watermark rounds, the minimum
+// tombstone age (the longest write, the retry window and the clock offset), and time for gossip and
+// the purge itself.
 const purgeWithin = 2*deletesRepair + deletesRepair/5 + 15*time.Second + causal.RetryWindow + 20*time.Second
 
 const deletesRepair = 30 * time.Second
 
-// deletes is a cluster of five and what was done to its items.
+// deletes is a five-node test cluster and the items written to it.
 type deletes struct {
 	*testing.T
 	c      *cluster
 	rng    *rand.Rand
-	name   string // of the bucket
+	name   string // bucket name
 	bucket uint64
 	keys   [][]byte
 	owned  [][]bool // by item and node
 }
 
-// TestDeletedStaysDeleted deletes nine of ten items while nodes crash and one owner of each is away, for ten days by the
-// clocks. As long as it is, what it missed stays; when all are healthy again two rounds purge every tombstone. Then a node
-// gets a disk back on which nothing was deleted yet, and nothing comes back, at any node, in any read.
+// TestDeletedStaysDeleted deletes 90% of the items while nodes crash and one node stays down for
+// ten days of clock time. The tombstones that it missed must be retained until it returns, and two
+// watermark rounds must then purge all tombstones. Finally, one node's disk is rolled back to
+// before the deletes. No deleted item may reappear on any node or in any read.
 func TestDeletedStaysDeleted(t *testing.T) {
 	long.Test(t)
 	deletedStaysDeleted(t, "default")
 }
 
-// TestDeletedStaysDeletedInLine is the same in a linear bucket, whose owners forget promises and request ids with the tombstones.
+// TestDeletedStaysDeletedInLine runs the same scenario on a linearizable bucket, where purging a
+// tombstone also discards Paxos promises and request IDs.
 func TestDeletedStaysDeletedInLine(t *testing.T) {
 	long.Test(t)
 	deletedStaysDeleted(t, linearBucket)
@@ -64,7 +67,7 @@ func deletedStaysDeleted(t *testing.T, bucket string) {
 		d := &deletes{T: t, c: c, rng: p.rng("deletes"), name: bucket}
 		defer func() {
 			c.close()
-			time.Sleep(time.Minute) // memberlist's probes end by their own deadline
+			time.Sleep(time.Minute) // wait for in-flight memberlist probes to time out
 			if t.Failed() && testing.Verbose() {
 				t.Log(trace.String())
 			}
@@ -87,7 +90,7 @@ func (d *deletes) story() {
 	all := others(5, nil)
 	d.must(d.c.awaitReady(startTimeout, all))
 	d.fill(*deletesFlag * 10 / 9)
-	time.Sleep(2 * deletesRepair) // floors are there
+	time.Sleep(2 * deletesRepair) // let the low watermarks advance
 	const away, wasAway = 4, 3
 	before := d.c.members[wasAway].disk.image(100)
 
@@ -162,7 +165,7 @@ func (d *deletes) fill(n int) {
 	}, func(int) bool { return true })
 }
 
-// each does something to many items, until each is done.
+// each concurrently calls do for each item selected by of, retrying on other nodes after errors.
 func (d *deletes) each(do func(i, at int, id []byte) error, of func(i int) bool) {
 	var next atomic.Int64
 	ids := newSeededReader(d.rng)
@@ -195,7 +198,7 @@ func (d *deletes) each(do func(i, at int, id []byte) error, of func(i int) bool)
 	working.Wait()
 }
 
-// deleteMost deletes, at all nodes in turn.
+// deleteMost deletes 90% of the items, rotating among coordinators.
 func (d *deletes) deleteMost() {
 	d.each(func(i, at int, id []byte) error {
 		ctx, cancel := context.WithTimeout(context.Background(), 5*time.Second)
@@ -205,7 +208,8 @@ func (d *deletes) deleteMost() {
 	}, d.deleted)
 }
 
-// crashOthers takes one node after the other down, for a while.
+// crashOthers repeatedly crashes and restarts a random node with an index below but, until ctx
+// ends.
 func (d *deletes) crashOthers(ctx context.Context, but int) {
 	for sleep(ctx, 300*time.Millisecond) == nil {
 		i := d.rng.IntN(but)
@@ -219,7 +223,7 @@ func (d *deletes) crashOthers(ctx context.Context, but int) {
 	}
 }
 
-// disk opens what a node has on its disk now.
+// disk opens a store on a snapshot of node i's disk.
 func (d *deletes) disk(i int) *storage.Store {
 	var fs vfs.FS = d.c.members[i].disk.image(100)
 	s, err := storage.Open(storage.Options{Dir: d.c.members[i].cfg.Dir, FS: fs, CacheBytes: 1 << 20, MemTableBytes: 1 << 20})
@@ -234,7 +238,7 @@ func (d *deletes) copyOf(s *storage.Store, i int) causal.State {
 	return state
 }
 
-// tombstones counts those of what a node owns on the disks of the others.
+// tombstones counts the tombstones that other owners hold for the given node's items.
 func (d *deletes) tombstones(of int) (n int) {
 	for _, at := range others(5, []int{of}) {
 		s := d.disk(at)
@@ -251,7 +255,8 @@ func (d *deletes) tombstones(of int) (n int) {
 	return n
 }
 
-// checkDisks looks for what is deleted, and for what is not, on all disks.
+// checkDisks checks that no disk has a deleted item or its tombstone, and that every other item is
+// on exactly its owners.
 func (d *deletes) checkDisks(when string) {
 	wrong := 0
 	for at := range 5 {
@@ -271,7 +276,8 @@ func (d *deletes) checkDisks(when string) {
 	}
 }
 
-// checkReads reads at one node, one replica and several, again and again in a random order.
+// checkReads reads all items in random order through one node, at R=1 and at the default level.
+// Only the deleted items may be absent.
 func (d *deletes) checkReads(when string, at int) {
 	back := 0
 	for _, i := range d.rng.Perm(len(d.keys)) {

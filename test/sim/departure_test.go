@@ -12,8 +12,8 @@ import (
 	pb "github.com/starling-db/starling/proto/starling/v1"
 )
 
-// TestDepartingNodeDies: a node has left the ring and dies, with its disk, before it has handed on what it holds. Others might be owed some of that,
-// so nothing is purged until an operator says that it is gone.
+// TestDepartingNodeDies destroys a node that has left the ring but has not handed off its data. It
+// may have held hints, so tombstone GC must stall until an operator declares the node gone.
 func TestDepartingNodeDies(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		m := newMover(t, true)
@@ -46,8 +46,8 @@ func TestDepartingNodeDies(t *testing.T) {
 	})
 }
 
-// TestLastCopyLeaves: a write at W=1 was acknowledged by one owner alone, whose process ended before it could note who lacks it. That owner
-// leaves, and the write must not go with it.
+// TestLastCopyLeaves checks that a write survives when the only owner that has it leaves. This
+// arises when a W=1 write is acknowledged and the owner crashes before storing hints.
 func TestLastCopyLeaves(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		m := newMover(t, true)

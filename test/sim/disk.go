@@ -146,7 +146,7 @@ func (g *mount) attached() bool {
 	return !g.detached
 }
 
-// recordWrite counts what is written to a log.
+// recordWrite adds n to a file's byte count if the file is a WAL.
 func (g *mount) recordWrite(name string, n int) {
 	if !strings.HasSuffix(name, ".log") {
 		return

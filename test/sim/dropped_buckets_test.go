@@ -10,8 +10,9 @@ import (
 	pb "github.com/starling-db/starling/proto/starling/v1"
 )
 
-// TestNamesOfDroppedBucketsAreForgotten has real nodes forget them by themselves. It shows in the next bucket, whose generation comes after all
-// that are forgotten. As long as a node is down nothing is forgotten.
+// TestNamesOfDroppedBucketsAreForgotten checks that nodes garbage-collect the names of dropped
+// buckets, but only while all nodes are up. This is observable in the next new bucket, whose
+// generation exceeds that of every collected name.
 func TestNamesOfDroppedBucketsAreForgotten(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		const nodes = 3
@@ -19,7 +20,7 @@ func TestNamesOfDroppedBucketsAreForgotten(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		defer time.Sleep(time.Minute) // memberlist's probes end by their own deadline
+		defer time.Sleep(time.Minute) // wait for in-flight memberlist probes to time out
 		defer c.close()
 		for i := range nodes {
 			if err := c.start(i); err != nil {

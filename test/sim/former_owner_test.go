@@ -17,7 +17,7 @@ import (
 // deleted, and whose tombstones were purged, while it was not an owner.
 type returned struct {
 	*promises
-	ids   map[string]uint64 // of the buckets
+	ids   map[string]uint64 // bucket IDs by name
 	items []storage.Key
 }
 
@@ -110,7 +110,7 @@ func (r *returned) bucketOf(k storage.Key) string {
 	return "default"
 }
 
-// block loses the matching requests from now on, and no others.
+// block makes the matching requests fail, replacing any earlier filter.
 func (r *returned) block(lost ...func(message) bool) {
 	r.set(func(m message) tapAction {
 		for _, is := range lost {

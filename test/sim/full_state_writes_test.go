@@ -8,12 +8,13 @@ import (
 	pb "github.com/starling-db/starling/proto/starling/v1"
 )
 
-// TestWritesAreWholeStates: one owner alone has a write. The next one that it coordinates brings the other owners both.
+// TestWritesAreWholeStates checks that replication sends an item's full state. If only one owner
+// has a version, the next write that it coordinates must deliver both versions to the others.
 func TestWritesAreWholeStates(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r := newRounds(t, 0, nil, func(c *cluster) {
 			for _, m := range c.members {
-				m.cfg.RepairInterval = 0 // or owners would mend it
+				m.cfg.RepairInterval = 0 // anti-entropy would mask the bug
 			}
 		})
 		k := r.key("item")

@@ -12,14 +12,14 @@ import (
 	"github.com/starling-db/starling/storage"
 )
 
-// TestChangedHintIsSentAgain: an item changes at the node that keeps it for an owner, while it is on its way there. The hint must stay until
-// the owner has what is new, too.
+// TestChangedHintIsSentAgain updates an item on a fallback while its handoff is in flight. The hint
+// must be retained until the owner also has the new version.
 func TestChangedHintIsSentAgain(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := new(watcher)
 		r := newRounds(t, 0, w.pass, func(c *cluster) {
 			for _, m := range c.members {
-				m.cfg.RepairInterval = 0 // or owners would mend it
+				m.cfg.RepairInterval = 0 // anti-entropy would mask the bug
 			}
 		})
 		k := r.key("item")

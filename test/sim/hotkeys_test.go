@@ -37,7 +37,7 @@ func TestHotKeys(t *testing.T) {
 	}
 }
 
-// request returns a put that replaces whatever the item has, under a request id of this moment.
+// request returns a put that replaces all versions, with a request ID for the current time.
 func (h hotKey) request(value string) *pb.PutRequest {
 	id, err := causal.NewRequestID(h.c.members[0].clock.now().UnixMilli(), rand.Reader)
 	h.must(err)
@@ -78,7 +78,7 @@ func (h hotKey) wantValues(want ...string) {
 	}
 }
 
-// restart crashes node i, and starts it while the nodes in up run.
+// restart crashes and restarts node i, and waits until the nodes in up are ready.
 func (h hotKey) restart(i int, up ...int) {
 	h.c.crash(i, 0)
 	h.must(h.c.start(i))

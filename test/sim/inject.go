@@ -381,7 +381,7 @@ func (in *injector) adjust(links []link, cuts int, delay time.Duration) {
 	}
 }
 
-// flap cuts and restores links in random order until it is over.
+// flap cuts and restores random links until the fault is healed.
 func (in *injector) flap(ctx context.Context, f Fault) (heal func()) {
 	rng := in.plan.rng("flap", int(f.At))
 	ctx, cancel := context.WithCancel(ctx)

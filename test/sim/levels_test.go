@@ -8,8 +8,9 @@ import (
 	"github.com/starling-db/starling/test/long"
 )
 
-// TestLevelsBelowDefaults has strict clients at R=1, W=N and at R=N, W=1 while the topology changes.
-// Random plans seldom draw these pairs. The plans lose no disk, which would waive freshness.
+// TestLevelsBelowDefaults runs strict clients at R=1, W=N and at R=N, W=1 during topology changes.
+// Random plans rarely generate these pairs. Plans that lose a disk are excluded, because disk loss
+// disables the freshness check.
 func TestLevelsBelowDefaults(t *testing.T) {
 	long.Test(t)
 	fits := func(p *Plan) bool {

@@ -14,7 +14,8 @@ import (
 	"github.com/starling-db/starling/test/history"
 )
 
-// oneLine is a small cluster with an item of a linear bucket, which a, b and c own. All have the value "zero".
+// oneLine is a test cluster with one linearizable item, owned by nodes a, b and c. Each owner
+// starts with the value "zero".
 type oneLine struct {
 	*rounds
 	*watcher
@@ -22,7 +23,8 @@ type oneLine struct {
 	a, b, c int
 }
 
-// TestOwnersKeepToOneLine tells what some rules of the votes on changes are there for, which random faults seldom meet.
+// TestOwnersKeepToOneLine runs scripted scenarios for Paxos rules that random faults rarely
+// exercise.
 func TestOwnersKeepToOneLine(t *testing.T) {
 	for name, story := range map[string]func(*oneLine){
 		"RepairIsNoVote": repairIsNoVote, "OldDiskHasNoVote": oldDiskHasNoVote, "RetryOvertakes": retryOvertakes,
@@ -53,7 +55,7 @@ func TestOwnersKeepToOneLine(t *testing.T) {
 	}
 }
 
-// makeLineBucket makes a linear bucket, and returns its id.
+// makeLineBucket creates a linearizable bucket and returns its ID.
 func makeLineBucket(t interface{ must(error) }, c *cluster) uint64 {
 	ctx, cancel := context.WithTimeout(context.Background(), startTimeout)
 	defer cancel()
@@ -61,13 +63,13 @@ func makeLineBucket(t interface{ must(error) }, c *cluster) uint64 {
 		Bucket: &pb.Bucket{Name: linearBucket, N: 3, Conflict: pb.ConflictPolicy_CONFLICT_POLICY_LINEAR},
 	})
 	t.must(err)
-	time.Sleep(2 * time.Second) // gossip tells the others
+	time.Sleep(2 * time.Second) // wait for gossip to propagate the bucket
 	return made.GetBucket().GetId()
 }
 
 var errJudged = errors.New("another value is there")
 
-// change puts a value through a node, if the item has some value or in any case.
+// change writes value through node by. A nonempty is makes it a compare-and-set on that value.
 func (l *oneLine) change(by int, is, value string) error {
 	ctx, cancel := context.WithTimeout(context.Background(), time.Second)
 	defer cancel()
@@ -93,7 +95,8 @@ func (l *oneLine) read(by int) (string, error) {
 	return string(got.GetVersions()[0].GetValue()), nil
 }
 
-// lose has requests lost from now on, and all that would mend the item behind the story's back.
+// lose makes the matching requests fail. It also blocks anti-entropy and hinted handoff, which
+// would repair the item in the background.
 func (l *oneLine) lose(lost ...func(message) bool) {
 	mends := func(m message) bool {
 		return !m.isReply && slices.Contains([]string{"CompareItems", "Handoff"}, m.kind)
@@ -106,8 +109,9 @@ func (l *oneLine) lose(lost ...func(message) bool) {
 	})
 }
 
-// repairIsNoVote: an owner has promised a ballot when repair brings it an older proposal, which was left unfinished. Who reads meanwhile may not take that for
-// decided, as the rival with that ballot replaces it without having seen it.
+// repairIsNoVote uses repair to deliver an older, uncommitted proposal to an owner that has
+// promised a higher ballot. A concurrent read must not treat that value as committed, because the
+// proposer with the higher ballot overwrites it without having seen it.
 func repairIsNoVote(l *oneLine) {
 	l.lose(asked(l.a, -1, "Vote"))
 	if l.change(l.a, "", "unfinished") == nil {
@@ -137,12 +141,13 @@ func repairIsNoVote(l *oneLine) {
 	}
 }
 
-// oldDiskHasNoVote: one of two owners that have accepted a change gets an old disk back, and the other one is cut off.
+// oldDiskHasNoVote rolls back the disk of one of the two owners that accepted a write, and
+// partitions the other. The rolled-back owner must not count toward a quorum.
 func oldDiskHasNoVote(l *oneLine) {
 	image := l.rounds.c.members[l.a].disk.image(100)
 	l.lose(asked(l.a, l.c, "Vote"))
 	l.must(l.change(l.a, "zero", "acknowledged"))
-	time.Sleep(200 * time.Millisecond) // others hear how far the owner's clock has come
+	time.Sleep(200 * time.Millisecond) // let peers record the owner's latest timestamp
 	l.rounds.c.crash(l.a, 0)
 	l.rounds.c.members[l.a].disk.replace(image)
 	l.must(l.rounds.c.start(l.a))

@@ -11,7 +11,8 @@ import (
 	"github.com/starling-db/starling/test/history"
 )
 
-// TestTiesGoOneWay: where the last write wins two owners each have a write of the same time. All owners must come to hold the same one.
+// TestTiesGoOneWay gives two owners different writes with equal timestamps in a last-write-wins
+// bucket. All owners must converge on the same write.
 func TestTiesGoOneWay(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r := newRounds(t, 0, nil, func(*cluster) {})

@@ -23,7 +23,7 @@ type Plan struct {
 	// MemTable is the size of a memtable in bytes. A small one makes flushes and compactions part of the run.
 	MemTable    int64
 	MaxSiblings int
-	// GossipLoss and GossipDuplicate are the share of gossip packets that are lost, and that arrive twice.
+	// GossipLoss and GossipDuplicate are the fractions of gossip packets dropped and duplicated.
 	GossipLoss, GossipDuplicate float64
 	Clocks                      []Clock
 	Buckets                     []Bucket

@@ -16,21 +16,24 @@ import (
 	"github.com/starling-db/starling/test/long"
 )
 
-// promises is a small cluster in which the spare node takes the place of one owner of an item, while messages are lost that make it
-// hard to keep what was promised of the item.
+// promises is a test cluster in which a spare node replaces one owner of an item, while selected
+// messages are dropped to stress the consistency and durability guarantees.
 type promises struct {
 	*rounds
 	*watcher
 	o *operator
 	k storage.Key
-	// old owns the item with b and c until next takes its place; other owns nothing of it.
+	// old, b and c own the item until next replaces old. other is not an owner.
 	old, b, c, other, next int
-	// sloppy: writes may count stand-ins; hands: from the next lose on the node that owns nothing may hand its hints on.
+	// sloppy lets fallbacks count toward write quorums. The second flag allows hinted handoff from
+	// the non-owner, starting with the next message filter that is installed.
 	sloppy, hands bool
 }
 
-// TestMovesKeepPromises tells what each rule of a move is there for, with the messages lost that it takes: a write that was acknowledged is
-// seen by each strict read that begins later, whatever epoch the two coordinators know, and no copy goes before another has come.
+// TestMovesKeepPromises has one scenario for each rule of the rebalance protocol, which drops the
+// messages needed to exercise that rule. Every strict read must see all previously acknowledged
+// writes, regardless of the coordinators' epochs, and no replica may be deleted before its
+// replacement exists.
 func TestMovesKeepPromises(t *testing.T) {
 	long.Test(t)
 	for name, story := range map[string]func(*promises){
@@ -71,14 +74,15 @@ func TestMovesKeepPromises(t *testing.T) {
 	}
 }
 
-// slowWrites has nodes wait long for one another.
+// slowWrites raises every node's request timeout to one minute.
 func slowWrites(c *cluster) {
 	for _, m := range c.members {
 		m.cfg.RequestTimeout = time.Minute
 	}
 }
 
-// lose has messages lost from now on, beside all that would mend the item behind the story's back.
+// lose makes the matching requests fail. It also blocks anti-entropy and hinted handoff, which
+// would repair the item in the background.
 func (p *promises) lose(also ...func(message) bool) {
 	hands, other := p.hands, hostID(p.other)
 	p.set(func(m message) tapAction {
@@ -90,7 +94,8 @@ func (p *promises) lose(also ...func(message) bool) {
 	})
 }
 
-// asked are the requests of one node to another, of some kinds or of all; -1 is any node.
+// asked returns a predicate that matches requests from one node to another. A node of -1 matches
+// any node, and an empty kinds matches any kind.
 func asked(from, to int, kinds ...string) func(message) bool {
 	return func(m message) bool {
 		return !m.isReply && (from < 0 || m.from == hostID(from)) && (to < 0 || m.to == hostID(to)) &&
@@ -98,18 +103,19 @@ func asked(from, to int, kinds ...string) func(message) bool {
 	}
 }
 
-// noNews keeps a node from learning epochs, though it may be told that it is behind.
+// noNews matches the requests through which a node would learn of new epochs. Peers can still
+// reject its requests as stale.
 func noNews(of int) func(message) bool {
 	return func(m message) bool {
 		return asked(of, -1, "PushState", "PullState", "PREPARE")(m) || asked(-1, of, "PushState", "PullState")(m)
 	}
 }
 
-// replace begins the move, during which such messages are lost.
+// replace starts replacing old with next, and makes the matching requests fail from then on.
 func (p *promises) replace(lost ...func(message) bool) {
 	p.Helper()
 	change := &pb.RingChange{Kind: pb.RingChange_KIND_REPLACE, Node: nodeName(p.old), With: nodeName(p.next)}
-	// Some nodes hear of the spare one late, and each connects to it before a move may begin.
+	// Retry, because every node must discover and connect to the spare before the rebalance starts.
 	try := func(what string, ask func(context.Context, pb.ClusterClient) error) {
 		p.Helper()
 		p.await(what, time.Minute, func() error {
@@ -122,7 +128,7 @@ func (p *promises) replace(lost ...func(message) bool) {
 		_, err := at.StageChanges(ctx, &pb.StageChangesRequest{Changes: []*pb.RingChange{change}})
 		return err
 	})
-	time.Sleep(time.Second) // until all know that
+	time.Sleep(time.Second) // wait for the staged change to propagate
 	p.lose(lost...)
 	try("the move begins", func(ctx context.Context, at pb.ClusterClient) error {
 		_, err := at.ApplyChanges(ctx, &pb.ApplyChangesRequest{})
@@ -130,7 +136,8 @@ func (p *promises) replace(lost ...func(message) bool) {
 	})
 }
 
-// ends reports whether the move ends soon: where the first member hears nothing of it the second sees to that, after a while.
+// ends reports whether the rebalance commits within 40 s. That leaves time for the second member to
+// take over if the first has not learned of the rebalance.
 func (p *promises) ends() bool {
 	for range 400 {
 		if p.rounds.c.running(p.c).Epoch().Number >= 2 {
@@ -141,7 +148,8 @@ func (p *promises) ends() bool {
 	return false
 }
 
-// patience is how long a client tries to write or read. Messages that are lost have nodes avoid one another for a while.
+// patience is how long a client retries a read or write. After dropped messages, nodes temporarily
+// avoid each other.
 const patience = 5 * time.Second
 
 // write puts a sibling of the item through a node, and reports whether it was acknowledged.
@@ -163,7 +171,8 @@ func (p *promises) writeOnce(ctx context.Context, bucket string, by int, value s
 	return err
 }
 
-// sees fails the test if a read through a node succeeds and does not show a value.
+// sees fails the test if a strict read through node by succeeds but lacks value. It tolerates reads
+// that fail.
 func (p *promises) sees(bucket string, by int, value string, r int) {
 	p.Helper()
 	for until := time.Now().Add(patience); time.Now().Before(until); time.Sleep(500 * time.Millisecond) {
@@ -183,7 +192,8 @@ func (p *promises) sees(bucket string, by int, value string, r int) {
 	}
 }
 
-// lateWriter: an owner that has not heard that it is none any more takes a write, and one that stays helps it.
+// lateWriter sends a write to a former owner with a stale epoch, which can reach only one remaining
+// owner. If the write is acknowledged, later reads must see it.
 func lateWriter(p *promises) {
 	p.replace(noNews(p.old))
 	if !p.ends() {
@@ -196,7 +206,8 @@ func lateWriter(p *promises) {
 	}
 }
 
-// lateProposer: such an owner has a change accepted in a linear bucket.
+// lateProposer sends a linearizable write to a former owner with a stale epoch. If the write is
+// acknowledged, later reads must see it.
 func lateProposer(p *promises) {
 	bucket := makeLineBucket(p, p.rounds.c)
 	base := p.holds.layout
@@ -221,7 +232,8 @@ func lateProposer(p *promises) {
 	}
 }
 
-// lateReader: such an owner reads what it has, and asks one that stays.
+// lateReader reads through a former owner with a stale epoch, which can reach only a remaining
+// owner that missed the latest write. The read must not return stale data.
 func lateReader(p *promises) {
 	p.replace(noNews(p.old))
 	p.lose(noNews(p.old), asked(-1, p.b, "Write"))
@@ -232,7 +244,8 @@ func lateReader(p *promises) {
 	p.sees("default", p.old, "new", 2)
 }
 
-// lateSource: new owners read one of the old ones that has not heard of the move. What it takes afterwards they don't have.
+// lateSource makes the new owners stream from an old owner that has not learned of the rebalance.
+// If it served the stream, they would miss the writes that it accepts afterward.
 func lateSource(p *promises) {
 	p.replace(noNews(p.old), noNews(p.b), asked(-1, p.old, "PullRange"))
 	time.Sleep(3 * time.Second)
@@ -245,7 +258,8 @@ func lateSource(p *promises) {
 	}
 }
 
-// forgetfulSource: a source ends just before its first answer leaves it. When it is back nobody but its own disk tells it of the move.
+// forgetfulSource crashes a streaming source just before it sends its first reply. After a restart,
+// it must recover the rebalance epoch from its own disk, without help from peers.
 func forgetfulSource(p *promises) {
 	var crashed atomic.Bool
 	p.replace(func(m message) bool {
@@ -267,12 +281,13 @@ func forgetfulSource(p *promises) {
 	}
 }
 
-// hintOfThePast: one of two copies of a write waits as a hint for the owner that leaves, and is handed on when others have read that owner.
+// hintOfThePast stores one of a write's two copies as a hint for the departing owner, and delays
+// the handoff until that owner's ranges have been streamed. Later reads must see the write.
 func hintOfThePast(p *promises) {
 	p.writeWithHint("waiting")
 	for _, h := range p.store(p.other).HintStore().Stats() {
 		if ring.NodeID(h.Target) == p.rounds.c.running(p.b).ID() {
-			p.old, p.b = p.b, p.old // the hint is for the one that leaves
+			p.old, p.b = p.b, p.old // make the hint's target the departing owner
 		}
 	}
 	unread := asked(-1, p.c, "PullRange")
@@ -293,7 +308,7 @@ func hintOfThePast(p *promises) {
 	}
 }
 
-// writeWithHint writes to one owner, and to the node that owns nothing on behalf of another one.
+// writeWithHint makes a sloppy write that reaches one owner and, as a hint, the non-owner.
 func (p *promises) writeWithHint(value string) {
 	p.lose(asked(p.c, p.old, "Write"), asked(p.c, p.b, "Write"))
 	p.sloppy = true
@@ -302,7 +317,8 @@ func (p *promises) writeWithHint(value string) {
 	}
 }
 
-// holderLeaves: the node with one of two copies of a write, which waits there as a hint, leaves the cluster.
+// holderLeaves decommissions a fallback that holds one of a write's two copies as a hint. Later
+// reads must see the write.
 func holderLeaves(p *promises) {
 	p.writeWithHint("with a hint")
 	p.hands = true
@@ -320,8 +336,8 @@ func holderLeaves(p *promises) {
 	p.sees("default", p.b, "with a hint", 2)
 }
 
-// thereAndBack: while a write is on its way to its second owner the ring moves, and moves back. The first one has dropped what it took of
-// the write meanwhile.
+// thereAndBack moves a partition away and back while a write is in flight to its second owner (an
+// ABA problem). The first owner deletes its copy of the write in between.
 func thereAndBack(p *promises) {
 	heavy := p.findDetour()
 	sent, release := make(chan struct{}), make(chan struct{})
@@ -331,7 +347,8 @@ func thereAndBack(p *promises) {
 			if began.CompareAndSwap(false, true) {
 				close(sent)
 			}
-			<-release // a second message waits too, and not for a lock: time would stand still
+			// Block on a channel: a second message blocked on a mutex would stop synctest's clock.
+			<-release
 		}
 		return false
 	})
@@ -352,8 +369,8 @@ func thereAndBack(p *promises) {
 	}
 }
 
-// leftovers: an owner can't drop an item that has moved away. The item is deleted, and nothing is left of it with the present owners, when it
-// moves back.
+// leftovers prevents a former owner from dropping its replica. The item is deleted and its
+// tombstone purged before the partition moves back. The item must not be resurrected.
 func leftovers(p *promises) {
 	heavy := p.findDetour()
 	p.set(func(m message) tapAction {
@@ -372,7 +389,7 @@ func leftovers(p *promises) {
 	p.weigh(heavy, 1)
 }
 
-// lacks says what a node has of the item.
+// lacks returns an error if the node has any version of the item.
 func (p *promises) lacks(at int) error {
 	if state := p.state(at, p.k); len(state.Versions) > 0 {
 		return fmt.Errorf("%s has %v", nodeName(at), state.Versions)
@@ -380,7 +397,7 @@ func (p *promises) lacks(at int) error {
 	return nil
 }
 
-// weigh gives a node another weight, and waits until the ring has moved.
+// weigh changes a node's weight and waits for the rebalance to commit.
 func (p *promises) weigh(at int, weight uint32) {
 	p.Helper()
 	want := p.rounds.c.running(p.c).Epoch().Number + 2
@@ -396,8 +413,8 @@ func (p *promises) weigh(at int, weight uint32) {
 	})
 }
 
-// findDetour chooses another item: one that has other owners while some node has more weight, and then those that it had before. It returns
-// that node.
+// findDetour switches to an item whose owners change when some node's weight is raised, and change
+// back when the weight is restored. It returns that node.
 func (p *promises) findDetour() int {
 	base := p.holds.layout
 	for id, heavy := range p.holds.members {
@@ -425,21 +442,22 @@ func (p *promises) findDetour() int {
 	return 0
 }
 
-// nobodyPulls: one owner that stays lacks a write, and no new owner reads any old one but that.
+// nobodyPulls lets the new owners stream only from a remaining owner that missed a write. Later
+// reads must still see the write.
 func nobodyPulls(p *promises) {
 	p.lose(asked(-1, p.b, "Write"))
 	if !p.write("default", p.old, "of two", 2) {
 		p.Fatal("nothing is written")
 	}
 	blind := func(m message) bool { return asked(-1, -1, "PullRange")(m) && m.to != hostID(p.b) }
-	lost := []func(message) bool{blind, asked(p.old, -1, "Write"), asked(p.c, -1, "Write")} // hints would bring it
+	lost := []func(message) bool{blind, asked(p.old, -1, "Write"), asked(p.c, -1, "Write")} // also block hints
 	p.replace(lost...)
 	p.ends()
 	p.lose(append(lost, asked(p.b, p.c))...)
 	p.sees("default", p.b, "of two", 2)
 }
 
-// oneIsBehind: the new owner comes to nothing for a long time. The old one keeps what it has until then.
+// oneIsBehind stalls the new owner's streaming. The old owner must keep its replica meanwhile.
 func oneIsBehind(p *promises) {
 	p.replace(asked(p.next, -1, "PullRange"))
 	if !p.ends() {
@@ -460,7 +478,8 @@ func oneIsBehind(p *promises) {
 	}
 }
 
-// readsOfOne: a bucket writes to all and reads one. So all owners must have heard of a move before it ends.
+// readsOfOne uses a bucket with W=all and R=1, for which a rebalance must not commit until every
+// owner has learned of it.
 func readsOfOne(p *promises) {
 	ctx, cancel := context.WithTimeout(context.Background(), 5*time.Second)
 	defer cancel()

@@ -17,7 +17,7 @@ import (
 	"github.com/starling-db/starling/storage"
 )
 
-// mover watches a small cluster while its ring moves: what nodes say to one another, and what they write to their disks.
+// mover observes the peer messages and WAL writes of a test cluster during a rebalance.
 type mover struct {
 	*rounds
 	killer
@@ -26,15 +26,16 @@ type mover struct {
 	copies *copies
 
 	looking sync.Mutex
-	docs    map[int]*pb.ClusterDocument // what each node's disk says of the cluster
-	garble  func(message) bool          // the messages that are lost; nil: none
+	docs    map[int]*pb.ClusterDocument // cluster metadata on each node's disk
+	garble  func(message) bool          // selects requests to fail; may be nil
 }
 
-// leaver is a member that is not asked for anything else; comer is the spare node.
+// leaver is the member that topology changes target; it has no other role. The second constant is
+// the index of the spare node.
 const leaver, comer = 3, 4
 
-// newMover starts the cluster, which is to crash at some steps. What moves do must do by itself: owners are compared, and mended, only
-// where that is asked for.
+// newMover starts a cluster that crashes nodes at the given steps. Anti-entropy is disabled unless
+// compared is set, because a rebalance must be correct without it.
 func newMover(t *testing.T, compared bool, at ...step) *mover {
 	m := &mover{killer: killer{todo: at, count: map[step]int{}}, copies: newCopies(), docs: map[int]*pb.ClusterDocument{}}
 	m.killer.ended = m.lookAtDisk
@@ -52,34 +53,36 @@ func newMover(t *testing.T, compared bool, at ...step) *mover {
 	return m
 }
 
-// Steps of a move, beside the messages. Each is what a node writes to its disk.
+// Rebalance steps that are disk writes rather than messages.
 const (
-	staged   = "staged"    // a change that operators want
-	promised = "promised"  // as an acceptor, not to take an older proposal for the next epoch
-	accepted = "accepted"  // an epoch, which may or may not be decided
-	begun    = "begun"     // an epoch that was decided, in which the ring moves
-	pulled   = "pulled"    // items of others
-	sourced  = "sourced"   // how far a source was read
-	complete = "complete"  // all of a range is here
-	ended    = "ended"     // an epoch that was decided, in which the ring is at rest again
-	dropped  = "dropped"   // items are removed that others own
-	handedOn = "handed on" // a hint has arrived where it belongs
-	gone     = "gone"      // nothing of this node is to be waited for any more
+	staged   = "staged"    // an operator's change is staged
+	promised = "promised"  // a Paxos acceptor promises a ballot for the next epoch
+	accepted = "accepted"  // an epoch is accepted, but not necessarily committed
+	begun    = "begun"     // the committed epoch that starts the rebalance
+	pulled   = "pulled"    // items streamed from other nodes
+	sourced  = "sourced"   // streaming progress for one source
+	complete = "complete"  // a range is fully streamed
+	ended    = "ended"     // the committed epoch that ends the rebalance
+	dropped  = "dropped"   // items that the node no longer owns are deleted
+	handedOn = "handed on" // a delivered hint is deleted
+	gone     = "gone"      // the departed node has nothing left to hand off
 )
 
-// dropping is what nodes ask before they drop what others own by now: what they ask before a move ends, at a stable epoch.
+// dropping is the step kind of a ReadMoves at a stable epoch, which a node sends before deleting
+// ranges it no longer owns. During a rebalance, the same request checks whether it can commit.
 const dropping = "ReadMoves to drop"
 
-// ofMoves are the kinds of messages that bring a move about.
+// ofMoves lists the message kinds of the rebalance protocol.
 var ofMoves = []string{"PREPARE", "ACCEPT", "PushState", "PullState", "PullRange", "ReadMoves", dropping}
 
-// see tells the killer who asks, just before the question is sent, and who answers, just before the answer is.
+// see is the cluster's tap. It makes each rebalance request and reply a crash point for its sender,
+// just before the message is sent.
 func (m *mover) see(msg message) tapAction {
 	m.looking.Lock()
 	garble, epoch := m.garble, epochOf(m.docs[int(msg.from)])
 	m.looking.Unlock()
 	kind := msg.kind
-	if kind == "ReadMoves" && epoch%2 == 0 { // the first epoch is 0, and every other one is a move's
+	if kind == "ReadMoves" && epoch%2 == 0 { // even epochs are stable; odd ones are rebalances
 		kind = dropping
 	}
 	if slices.Contains(ofMoves, kind) {
@@ -95,14 +98,14 @@ func (m *mover) see(msg message) tapAction {
 	return deliver
 }
 
-// lose has some messages lost from now on.
+// lose makes the matching requests fail from now on.
 func (m *mover) lose(which func(message) bool) {
 	m.looking.Lock()
 	defer m.looking.Unlock()
 	m.garble = which
 }
 
-// logged takes in what a node has written to its log, and tells the killer of it before it is synced.
+// logged tracks a node's WAL entries, and reports them as crash points before they are synced.
 func (m *mover) logged(node int, entries []walEntry, synced bool) {
 	m.copies.note(node, entries, synced)
 	for _, kind := range m.meaning(node, entries, synced) {
@@ -113,7 +116,7 @@ func (m *mover) logged(node int, entries []walEntry, synced bool) {
 	}
 }
 
-// The keys in a store that tell something, and the seal before each value.
+// Storage keys and key prefixes that identify steps, and the size of the header before each value.
 const (
 	decisionKey, documentKey = "mcluster/decision", "mcluster/document"
 	itemPrefix, hintPrefix   = 'd', 'h'
@@ -122,7 +125,7 @@ const (
 	sealSize                 = 5
 )
 
-// meaning says which steps a node takes with what it writes.
+// meaning returns the rebalance steps that a node's WAL entries represent.
 func (m *mover) meaning(node int, entries []walEntry, synced bool) (kinds []string) {
 	m.looking.Lock()
 	defer m.looking.Unlock()
@@ -186,7 +189,8 @@ func stagedIn(doc *pb.ClusterDocument) (n int) {
 	return n
 }
 
-// lookAtDisk finds what is on the disk of a node that has just ended: what was written last may or may not be there.
+// lookAtDisk reloads the tracked state from a crashed node's disk, because its last writes may or
+// may not have survived.
 func (m *mover) lookAtDisk(node int) {
 	one := m.killer.c.members[node]
 	s, err := storage.Open(storage.Options{Dir: one.cfg.Dir, FS: one.disk.image(100), CacheBytes: 1 << 20, MemTableBytes: 1 << 20})
@@ -207,8 +211,8 @@ func (m *mover) readDocument(node int, s *storage.Store) error {
 	return errors.Join(err, proto.Unmarshal(raw, doc))
 }
 
-// claim has owners claim what a round of comparisons would find: that they have all that was written so far. They have to take that back,
-// partition by partition, before they drop anything.
+// claim advances each owner's low watermarks to cover all writes so far, as a watermark round
+// would. An owner must then retract a partition's watermark before deleting its data.
 func (m *mover) claim() {
 	ctx := context.Background()
 	var through storage.Watermarks

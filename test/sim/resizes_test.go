@@ -6,8 +6,8 @@ import (
 	"github.com/starling-db/starling/test/long"
 )
 
-// TestResizing runs clusters whose buckets get more replicas, and fewer, while nodes come and go and faults happen. What majorities promise
-// each other holds throughout.
+// TestResizing raises and lowers the replication factor of buckets during topology changes and
+// faults. Majority quorums must keep their guarantees throughout.
 func TestResizing(t *testing.T) {
 	long.Test(t)
 	runSeeds(t, min(*seeds, 5), func(p *Plan) bool { return len(p.Moves) > 0 }, (*Plan).Resizing)

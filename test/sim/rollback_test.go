@@ -16,22 +16,23 @@ import (
 	"github.com/starling-db/starling/test/long"
 )
 
-// reverted is a cluster of three, in which each owns everything. One is away while the two others take writes; then both lose their power,
-// and one of these starts on a copy of its disk from before.
+// reverted is a fully replicated three-node test cluster. One node is down while the other two
+// accept writes. Both then lose power, and one restarts from an earlier disk snapshot.
 type reverted struct {
 	*rounds
 	turn  int
-	acked map[int]string // the last value of each item
+	acked map[int]string // last acknowledged value of each item
 }
 
 const (
-	copied  = iota // the node whose disk is put back
-	witness        // the one that has the writes since
+	copied  = iota // the node whose disk is rolled back
+	witness        // the node that has the writes made after the snapshot
 	absent
 )
 
-// TestYoungCopyIsNoticed puts a disk back that is a few moments old. No node can know while the only one that has heard more is away. Once that
-// one is back, with nothing but its own disk, the copy has no vote until it is rebuilt.
+// TestYoungCopyIsNoticed rolls a disk back to a very recent snapshot. The rollback is undetectable
+// while the only node that saw later writes is down. Once that node restarts, its persisted state
+// must reveal the rollback, and the stale replicas must be excluded from quorums until rebuilt.
 func TestYoungCopyIsNoticed(t *testing.T) {
 	long.Test(t)
 	tell := func(name string, old bool, story func(r *reverted) *vfs.MemFS) {
@@ -87,13 +88,14 @@ func TestYoungCopyIsNoticed(t *testing.T) {
 	})
 }
 
-// back starts the nodes again, the witness last, and wants the copy to be found out just then, if it is an old one.
+// back restarts the nodes, the witness last. A rollback must be detected only after the witness
+// returns, and if and only if old is set.
 func (r *reverted) back(old bool) {
 	r.Helper()
 	r.must(r.c.start(absent))
 	r.must(r.c.start(copied))
 	r.must(r.c.awaitReady(healTimeout, []int{copied, absent}))
-	// What it takes now must not hide what it lacks, also when it crashes once more.
+	// New writes on the rolled-back node must not mask the missing ones, even after another crash.
 	before := r.acked
 	r.acked = map[int]string{}
 	r.writeBy(time.Second, copied, absent)
@@ -125,7 +127,7 @@ func (r *reverted) noticed() bool {
 	return strings.Contains(r.c.trace.String(), rollbackLogMessage)
 }
 
-// write has the two nodes that are there take writes in turns.
+// write writes for duration d, alternating between the two running nodes.
 func (r *reverted) write(d time.Duration) { r.writeBy(d, copied, witness) }
 
 func (r *reverted) writeBy(d time.Duration, by ...int) {
@@ -134,7 +136,7 @@ func (r *reverted) writeBy(d time.Duration, by ...int) {
 	}
 }
 
-// one writes a new sibling of the next item, to two copies.
+// one writes a new sibling of the next item at W=2, through node by.
 func (r *reverted) one(by int) {
 	r.turn++
 	i, value := r.turn%len(r.keys), fmt.Sprint("value ", r.turn)
@@ -149,7 +151,7 @@ func (r *reverted) one(by int) {
 	}
 }
 
-// lacks says which owner does not have what was acknowledged.
+// lacks returns an error if any owner is missing an acknowledged write.
 func (r *reverted) lacks(acked map[int]string) error {
 	for i, want := range acked {
 		for _, at := range r.owners(r.keys[i]) {
@@ -161,15 +163,16 @@ func (r *reverted) lacks(acked map[int]string) error {
 	return nil
 }
 
-// TestYoungCopiesAmongFaults has the disk of one node put back to what it was a moment ago, in clusters in which other things go wrong, too. What
-// two copies have acknowledged must be there in the end.
+// TestYoungCopiesAmongFaults rolls one node's disk back to a recent snapshot amid other faults.
+// Every write that two replicas acknowledged must survive.
 func TestYoungCopiesAmongFaults(t *testing.T) {
 	long.Test(t)
 	runSeeds(t, min(*seeds, 20), func(p *Plan) bool { return len(p.Moves) == 0 }, (*Plan).AddRecentRollback)
 }
 
-// TestRebuiltBesideDamage has one owner come back on an old disk while another one can't read an item. The one is to be compared with the other
-// whole, and the other to hear from all what they hold.
+// TestRebuiltBesideDamage rolls back one owner's disk while another owner has corrupt items. The
+// two repairs must not block each other, although the first owner needs a full anti-entropy
+// exchange with the second, and the second needs the state of every other owner.
 func TestRebuiltBesideDamage(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r := newRoundsOf(t, 3, 0, nil, func(*cluster) {})

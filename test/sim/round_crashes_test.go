@@ -16,10 +16,10 @@ import (
 	"github.com/starling-db/starling/test/long"
 )
 
-// step is a moment of a round: the n-th time that something of its kind is about to happen to its victim.
+// step identifies a crash point: just before the nth event with the given kind and victim.
 type step struct {
 	kind   string
-	victim string // asks, answers, or the name of a node whose disk syncs
+	victim string // requester, responder, name of the syncing node, or fate of unsynced writes
 	n      int
 }
 
@@ -30,10 +30,10 @@ const (
 	answers = "answers"
 )
 
-// steps watches a cluster's rounds, counts their steps, and crashes the victim of one of them.
+// steps counts the steps of a cluster's watermark rounds and crashes a node at one of them.
 type steps struct {
 	c *cluster
-	// at is the one to crash at; the zero step: none.
+	// at is the crash point. The zero value disables the crash.
 	at step
 
 	mu     sync.Mutex
@@ -59,7 +59,7 @@ func (s *steps) see(m message) tapAction {
 	return deliver
 }
 
-// pass counts a step, and crashes the node if this is the one.
+// pass counts a step and crashes the node if the step is the crash point.
 func (s *steps) pass(at step, node int) {
 	s.mu.Lock()
 	if !s.armed {
@@ -91,13 +91,14 @@ func (s *steps) crashed() int {
 	return s.victim
 }
 
-// oldDisk is the node that comes with an old disk, where one does.
+// oldDisk is the node whose disk is rolled back in the rebuild scenarios.
 const oldDisk = 3
 
-// TestCrashAtEachStep has rounds that mend what differs and purge what is deleted, and crashes the one who asks, and the one who
-// answers, at each kind of step of them: at every message of anti-entropy, and at every sync of a log meanwhile. Then it does so again
-// while one node has an old disk, and is rebuilt. What a crash loses is what was not synced. Two whole rounds later all owners
-// are together, and every tombstone is gone.
+// TestCrashAtEachStep crashes nodes during watermark rounds that repair replicas and purge
+// tombstones. It crashes the requester and the responder at each kind of anti-entropy message, and
+// each node at WAL syncs. It then repeats this while a node is rebuilt after a disk rollback. Each
+// crash loses all unsynced data. After two more rounds, the replicas must have converged and every
+// tombstone must be purged.
 func TestCrashAtEachStep(t *testing.T) {
 	long.Test(t)
 	for _, rebuilt := range []bool{false, true} {
@@ -111,7 +112,8 @@ func TestCrashAtEachStep(t *testing.T) {
 			for _, at := range chosen(counted, rebuilt) {
 				t.Run(at.String(), func(t *testing.T) {
 					t.Parallel()
-					// No two runs take as many steps: one that ends before this step is followed by one that crashes earlier.
+					// Step counts vary between runs. If a run ends before this step, retry with an
+					// earlier one.
 					for crashed := false; !crashed; at.n /= 2 {
 						if at.n == 0 {
 							t.Fatal("no run came to a step of this kind")
@@ -124,8 +126,8 @@ func TestCrashAtEachStep(t *testing.T) {
 	}
 }
 
-// chosen are the first and one of the last of each kind of step; of those of a rebuilt
-// node only what no round has.
+// chosen returns the first and a late occurrence of each kind of step. If rebuilt is set, it
+// returns only the steps specific to the rebuild.
 func chosen(counted map[step]int, rebuilt bool) (all []step) {
 	for at, n := range counted {
 		if rebuilt && !strings.HasPrefix(at.kind, "ReadClaims") && at.victim != nodeName(oldDisk) {
@@ -139,7 +141,8 @@ func chosen(counted map[step]int, rebuilt bool) (all []step) {
 	return all
 }
 
-// roundWithCrash is one run. It returns how often each kind of step was passed, and whether the one came.
+// roundWithCrash runs the scenario once. It returns the count of each kind of step, and whether the
+// crash point was reached.
 func roundWithCrash(t *testing.T, at step, rebuilt bool) (counted map[step]int, crashed bool) {
 	synctest.Test(t, func(t *testing.T) {
 		s := &steps{at: at, count: map[step]int{}, victim: -1}
@@ -151,7 +154,7 @@ func roundWithCrash(t *testing.T, at step, rebuilt bool) (counted map[step]int, 
 		})
 		image := r.differ()
 		if rebuilt {
-			time.Sleep(2 * time.Second) // for its peers to hear that its clock has gone on
+			time.Sleep(2 * time.Second) // let peers record a timestamp newer than the snapshot
 			r.c.crash(oldDisk, 0)
 			r.c.members[oldDisk].disk.replace(image)
 			time.Sleep(3 * time.Second)
@@ -182,8 +185,9 @@ func roundWithCrash(t *testing.T, at step, rebuilt bool) (counted map[step]int, 
 	return counted, crashed
 }
 
-// differ makes items of which some are deleted, some are lost by one owner, some are known to one owner alone, and some have another
-// version there. It returns how the disk of one node was before; there no owner is alone with anything.
+// differ creates items and makes their replicas diverge: some are deleted, some are lost by one
+// owner, some exist on only one owner, and some have an extra version on one owner. It returns an
+// earlier disk snapshot of the node to be rolled back, which never holds a write's only copy.
 func (r *rounds) differ() (before *vfs.MemFS) {
 	for i := range 24 {
 		r.put(fmt.Sprint("item-", i))

@@ -350,7 +350,7 @@ func (r *run) lostNodes() []int {
 	return others(r.plan.Nodes, r.in.remaining())
 }
 
-// keys are all items that were written or read.
+// keys returns all keys that were read or written, sorted.
 func (r *run) keys() []history.Key {
 	all := map[history.Key]bool{}
 	for _, op := range r.log.Ops() {
@@ -479,7 +479,7 @@ func (r *run) readDisks(owners map[history.Key][]string, openFS func(*disk) vfs.
 	}
 }
 
-// owners are the names of each item's owners.
+// owners returns the names of each item's owners.
 func (r *run) owners() map[history.Key][]string {
 	out := map[history.Key][]string{}
 	for _, f := range r.result.History.Finals {

@@ -24,7 +24,7 @@ var (
 	until  = flag.Bool("until", false, "stop at the first seed that fails and say which it is, for bugs that are planted")
 )
 
-// TestSeeds runs whole clusters under faults, one for each seed, and prints what all of them together went through.
+// TestSeeds simulates one cluster under faults for each seed, and logs the combined statistics.
 func TestSeeds(t *testing.T) {
 	if *live {
 		Live = os.Stderr
@@ -50,7 +50,8 @@ func TestSeeds(t *testing.T) {
 	}
 }
 
-// runSeeds simulates the first n seeds whose plans fit, each with a change to its plan, and adds up what they went through.
+// runSeeds simulates the first n seeds whose plans satisfy fits, after applying change to each
+// plan. It returns the combined statistics.
 func runSeeds(t *testing.T, n int, fits func(*Plan) bool, change func(*Plan)) (all Stats) {
 	var mu sync.Mutex
 	t.Run("seed", func(t *testing.T) {
@@ -75,7 +76,7 @@ func runSeeds(t *testing.T, n int, fits func(*Plan) bool, change func(*Plan)) (a
 	return all
 }
 
-// checkCoverage holds a long run against what it is meant to go through.
+// checkCoverage checks that a long run exercised enough faults, outcomes and topology changes.
 func checkCoverage(t *testing.T, s Stats) {
 	if share := float64(s.Faulted) / float64(s.Ops); share < 0.2 {
 		t.Errorf("%.0f %% of the operations overlap a fault: at least 20 %% should", 100*share)
@@ -101,7 +102,7 @@ func checkCoverage(t *testing.T, s Stats) {
 	}
 }
 
-// plan is the plan of a seed, with the faults that the flags leave in it.
+// plan returns a seed's plan, adjusted for the -repair and -faults flags.
 func plan(t *testing.T, seed uint64) *Plan {
 	p := NewPlan(seed)
 	if !*repair {
@@ -125,13 +126,14 @@ func plan(t *testing.T, seed uint64) *Plan {
 	return p
 }
 
-// simulate runs a plan in a bubble of its own.
+// simulate runs a plan in a new synctest bubble.
 func simulate(t *testing.T, p *Plan) (r *Result) {
 	synctest.Test(t, func(*testing.T) { r = Run(p) })
 	return r
 }
 
-// report fails the test if the run has found anything, and looks for the least that it takes.
+// report fails the test if the run found violations, and shrinks the fault schedule to a minimal
+// reproduction.
 func report(t *testing.T, r *Result) {
 	seed := r.Plan.Seed
 	if *traces != "" || len(r.Violations) > 0 {
@@ -176,7 +178,7 @@ func numbersText(numbers []int) string {
 	return strings.Trim(strings.ReplaceAll(fmt.Sprint(numbers), " ", ","), "[]")
 }
 
-// traceDir is where traces go: one that stays when the test is over.
+// traceDir returns the directory for traces, which outlives the test.
 func traceDir(t *testing.T) string {
 	dir := *traces
 	if dir == "" {
@@ -188,7 +190,8 @@ func traceDir(t *testing.T) string {
 	return dir
 }
 
-// untilCaught runs seed after seed, two at a time, until one finds something. It says which is the first of those.
+// untilCaught runs seeds two at a time until one finds a violation, and prints the lowest such
+// seed.
 func untilCaught(t *testing.T) {
 	var mu sync.Mutex
 	next := *first

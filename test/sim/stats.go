@@ -29,7 +29,7 @@ type Stats struct {
 	// Crashes counts losses of unsynced data, Stopped the subset in which the node stopped on its
 	// own, and DisksLost losses of synced data.
 	Crashes, Stopped, DisksLost int
-	// Moves counts the changes of the ring that began, Departed the nodes that left the cluster and stopped.
+	// Moves counts the topology changes started, and Departed the nodes that left and stopped.
 	Moves, Departed int
 	// HandedOff counts the runs in which hinted handoff alone had to make replicas converge.
 	HandedOff int

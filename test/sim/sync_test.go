@@ -10,8 +10,8 @@ import (
 	pb "github.com/starling-db/starling/proto/starling/v1"
 )
 
-// TestFailedSyncIsNoAcknowledgement: the disk of one owner fails each sync from now on. Whatever is acknowledged by all owners all the same
-// must be on that disk when the power is back.
+// TestFailedSyncIsNoAcknowledgement makes every sync fail on one owner. Any write that is still
+// acknowledged at W=all must be on that owner's disk after a power failure.
 func TestFailedSyncIsNoAcknowledgement(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r := newRounds(t, 0, nil, func(*cluster) {})

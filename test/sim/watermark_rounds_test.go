@@ -16,15 +16,16 @@ import (
 )
 
 const (
-	// roundEvery is the time between two rounds of a partition.
+	// roundEvery is the interval between a partition's watermark rounds.
 	roundEvery = 10 * time.Second
-	// twoRounds is how long two of them may take when the first has to be tried again.
+	// twoRounds is the time limit for two watermark rounds, allowing for a retry of the first.
 	twoRounds = 100 * time.Second
-	// pastAll is more than tombstones must be old to go.
+	// pastAll exceeds the minimum age at which a tombstone can be purged.
 	pastAll = 10 * time.Minute
 )
 
-// rounds is a small cluster with a few items, whose owners are compared and whose floors rise.
+// rounds is a small cluster for scripted tests. By default it runs anti-entropy and watermark
+// rounds.
 type rounds struct {
 	*testing.T
 	plan    *Plan
@@ -35,13 +36,14 @@ type rounds struct {
 	deleted map[string]bool
 }
 
-// newRounds starts a cluster of four nodes: each partition has three owners and one other guardian. There are so many spare ones, which
-// are not started. see is called for each message between nodes, before is before the first runs.
+// newRounds starts four nodes, so each partition has three owners and one other eligible
+// coordinator. It also creates the given number of spare nodes, without starting them. see is
+// called for every peer message, and before is called before any node starts.
 func newRounds(t *testing.T, spare int, see tap, before func(*cluster)) *rounds {
 	return newRoundsOf(t, 4, spare, see, before)
 }
 
-// newRoundsOf is newRounds for another number of nodes.
+// newRoundsOf starts a scripted test cluster with the given number of nodes.
 func newRoundsOf(t *testing.T, nodes, spare int, see tap, before func(*cluster)) *rounds {
 	p := &Plan{
 		Seed: 1, Nodes: nodes, Spare: spare, Partitions: 8, MemTable: 1 << 20, MaxSiblings: 100, Clocks: make([]Clock, nodes+spare), Repair: roundEvery,
@@ -70,17 +72,17 @@ func newRoundsOf(t *testing.T, nodes, spare int, see tap, before func(*cluster))
 	return r
 }
 
-// findHoldings looks where items belong by now.
+// findHoldings reloads item placement from the current ring.
 func (r *rounds) findHoldings() {
 	var err error
 	r.holds, err = loadPlacement(r.c, []Bucket{{Name: "default", Policy: history.Siblings, N: 3}}, map[string]uint64{"default": r.bucket})
 	r.must(err)
 }
 
-// end stops everything.
+// end stops the cluster, and logs the trace if the test failed in verbose mode.
 func (r *rounds) end() {
 	r.c.close()
-	time.Sleep(time.Minute) // memberlist's probes end by their own deadline
+	time.Sleep(time.Minute) // wait for in-flight memberlist probes to time out
 	if r.Failed() && testing.Verbose() {
 		r.Log(r.c.trace.String())
 	}
@@ -119,7 +121,7 @@ func (r *rounds) remove(k storage.Key) {
 	r.deleted[string(k.Partition)] = true
 }
 
-// passTime sets all clocks.
+// passTime steps every node's clock forward by d.
 func (r *rounds) passTime(d time.Duration) {
 	for _, m := range r.c.members {
 		m.clock.jump(d)
@@ -131,7 +133,7 @@ func (r *rounds) key(name string) storage.Key {
 	return storage.Key{Bucket: r.bucket, Token: uint64(ring.TokenOf(r.bucket, key)), Partition: key}
 }
 
-// late has a put arrive at one owner that nobody else has.
+// late stores a put on a single owner, as if it had arrived late from a dead coordinator.
 func (r *rounds) late(at int, k storage.Key) {
 	if !r.orphan(k, causal.Write{Value: k.Partition}, at) {
 		r.Errorf("a late write of %s was refused by %s", k.Partition, nodeName(at))
@@ -142,8 +144,9 @@ func (r *rounds) late(at int, k storage.Key) {
 	}
 }
 
-// orphan has a write arrive at some owners, and at nobody else: its coordinator died before it was on any disk, hints included. It has
-// the lowest HLC that is not refused, and reports whether all those owners took it.
+// orphan stores a write on only the given owners, as if its coordinator had died before persisting
+// the write or any hint. The write gets the lowest timestamp that the first owner still accepts.
+// The result reports whether all the given owners accepted it.
 func (r *rounds) orphan(k storage.Key, write causal.Write, at ...int) bool {
 	before := r.state(at[0], k).WithoutWatermarks()
 	h := max(r.store(at[0]).WatermarkStore().ClosedTimestamp(), before.MaxHLC()) + 1
@@ -167,8 +170,8 @@ func (r *rounds) state(at int, k storage.Key) causal.State {
 	return state
 }
 
-// converged says what is not as it should be in the end: all owners have what was written and not deleted, nobody has anything else,
-// and not even a tombstone is left.
+// converged returns an error unless all owners hold identical replicas of each live item, and no
+// node holds anything else, including tombstones.
 func (r *rounds) converged() error {
 	for _, k := range r.keys {
 		owners := r.owners(k)
@@ -187,7 +190,7 @@ func (r *rounds) converged() error {
 	return nil
 }
 
-// claims tells what all nodes hold and claim.
+// claims formats each node's version count and watermarks for an item, for failure messages.
 func (r *rounds) claims(k storage.Key) (out string) {
 	for _, i := range r.all() {
 		c := r.store(i).WatermarksFor(3, k.Token)
@@ -196,7 +199,7 @@ func (r *rounds) claims(k storage.Key) (out string) {
 	return out
 }
 
-// await waits until a check is content.
+// await polls check until it returns nil, and fails the test on timeout.
 func (r *rounds) await(what string, within time.Duration, check func() error) {
 	r.Helper()
 	deadline := time.Now().Add(within)
@@ -212,7 +215,7 @@ func (r *rounds) await(what string, within time.Duration, check func() error) {
 	}
 }
 
-// floorsReach says whether each owner of each item has a floor above h.
+// floorsReach returns an error unless every owner of every item has a low watermark of at least h.
 func (r *rounds) floorsReach(h causal.HLC) error {
 	for _, k := range r.keys {
 		for _, i := range r.owners(k) {
@@ -224,8 +227,9 @@ func (r *rounds) floorsReach(h causal.HLC) error {
 	return nil
 }
 
-// checkFloors holds what each owner claims against what the others have: every write up to its floor must be there, or have been
-// replaced. The order in which things are read lets it run while the cluster works.
+// checkFloors verifies the low watermark invariant against the other owners' data: an owner must
+// have stored or superseded every write up to its watermark. The order of the reads makes the check
+// safe on a running cluster.
 func (r *rounds) checkFloors(when string) {
 	r.Helper()
 	for _, k := range r.keys {

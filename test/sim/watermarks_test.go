@@ -15,7 +15,7 @@ import (
 	"github.com/starling-db/starling/ring"
 )
 
-// watcher is a tap whose purpose can change.
+// watcher is a tap whose handler can be replaced while the cluster runs.
 type watcher struct {
 	mu  sync.Mutex
 	see tap
@@ -37,7 +37,8 @@ func (w *watcher) set(see tap) {
 	w.see = see
 }
 
-// TestFloorsAreTrue looks at what owners claim of their data in rounds that meet what the order of their steps is there for.
+// TestFloorsAreTrue checks the low watermark invariant in scenarios that depend on the order of the
+// steps in a watermark round.
 func TestFloorsAreTrue(t *testing.T) {
 	for name, story := range map[string]func(*rounds, *watcher){
 		"LateWrite": lateWrite, "BrokenExchange": brokenExchange, "LostAtTheEnd": lostAtTheEnd, "OwnerAway": ownerAway,
@@ -60,7 +61,7 @@ func TestFloorsAreTrue(t *testing.T) {
 	}
 }
 
-// afterRounds waits until owners may have raised their floors again, and holds their claims against their data meanwhile.
+// afterRounds waits for n round intervals and checks the low watermark invariant every second.
 func (r *rounds) afterRounds(n int) {
 	for over := time.Now().Add(time.Duration(n) * roundEvery); time.Now().Before(over); time.Sleep(time.Second) {
 		r.checkFloors("while rounds go on")
@@ -70,8 +71,9 @@ func (r *rounds) afterRounds(n int) {
 	}
 }
 
-// lateWrite: a write whose coordinator is gone reaches one owner while its round's questions are on their way, all of them slowly. It
-// is too young to be refused before this owner has attested; so the exchange that comes after that must bring it to the others.
+// lateWrite delivers a write from a dead coordinator to one owner while a round's Attest requests
+// are in flight on slow links. The owner has not closed that timestamp yet and accepts the write,
+// so the anti-entropy exchange that follows must replicate it to the others.
 func lateWrite(r *rounds, w *watcher) {
 	k := r.keys[0]
 	owners := r.owners(k)
@@ -91,8 +93,8 @@ func lateWrite(r *rounds, w *watcher) {
 	r.afterRounds(2)
 }
 
-// brokenExchange: one owner alone has a write, and whenever it is to be compared with another the two are cut off from each other
-// until whoever asked has given up.
+// brokenExchange stores a write on a single owner, and fails every anti-entropy exchange with that
+// owner by partitioning the pair until the request times out.
 func brokenExchange(r *rounds, w *watcher) {
 	k := r.keys[0]
 	alone := hostID(r.owners(k)[1])
@@ -113,8 +115,9 @@ func (r *rounds) cut(a, b hostID, cut bool) {
 	r.c.set(link{b, a}, memnet.LinkState{Cut: cut})
 }
 
-// lostAtTheEnd: the leader of a round loses an item, silently, and its word that the round is over does not reach the other owners. They
-// have the item, and it does not have it; their floors must reach all that it may have purged, so that it is told so.
+// lostAtTheEnd drops the round leader's final RaiseFloors requests, and then silently removes an
+// item from the leader. The other owners' low watermarks must still cover everything that the
+// leader may have purged, so that the item is repaired instead of being treated as purged.
 func lostAtTheEnd(r *rounds, w *watcher) {
 	k := r.keys[0]
 	owners := r.owners(k)
@@ -137,8 +140,8 @@ func lostAtTheEnd(r *rounds, w *watcher) {
 	w.set(nil)
 }
 
-// ownerAway: an item is deleted while one owner is down, and no hint tells of it. As long as that owner is down the tombstone stays
-// with the others.
+// ownerAway deletes an item while one owner is down, without storing a hint. The other owners must
+// retain the tombstone until that owner returns.
 func ownerAway(r *rounds, _ *watcher) {
 	k := r.keys[0]
 	owners := r.owners(k)

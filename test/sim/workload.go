@@ -565,7 +565,7 @@ func (s *session) getByLibrary(ctx context.Context, key history.Key) (*pb.GetRes
 	return resp, nil
 }
 
-// open makes the session's client, if it goes through the library.
+// open creates the session's client if the session uses the client library.
 func (s *session) open() error {
 	if !s.Library {
 		return nil
