@@ -34,8 +34,8 @@ func checkBalances(ops []*operation) []string {
 	return nil
 }
 
-// checkIdempotency checks the answers to reused tokens and request IDs. checkSerializable finds a
-// second effect that no answer admits.
+// checkIdempotency checks the responses to reused tokens and request IDs. A duplicate effect that
+// no response reveals is left to checkSerializable.
 func checkIdempotency(ops []*operation) (problems []string) {
 	commits := map[int]*operation{}
 	for _, op := range ops {
