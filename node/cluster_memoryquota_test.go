@@ -118,3 +118,25 @@ func TestSmallItemsNeedNoMemoryQuota(t *testing.T) {
 		t.Errorf("%d items were read of %d", read, items)
 	}
 }
+
+func TestWaitChangeReservesMemoryForLargeItems(t *testing.T) {
+	c := besideOthers(t, testcluster.Options{
+		Nodes: 1, MemoryLimit: tinyMemoryLimit,
+		Configure: func(_ int, cfg *config.Config) { cfg.RequestTimeout = 4 * time.Second },
+	})
+	bucket := &pb.Bucket{Name: "plans", N: 1, Conflict: pb.ConflictPolicy_CONFLICT_POLICY_LINEAR}
+	if _, err := c.Admin(0).CreateBucket(t.Context(), &pb.CreateBucketRequest{Bucket: bucket}); err != nil {
+		t.Fatal(err)
+	}
+	c.put(0, &pb.PutRequest{Bucket: "plans", Key: key("large", ""), Value: make([]byte, 2<<20)})
+	request := &pb.WaitChangeRequest{Bucket: "plans", Key: key("large", "")}
+
+	release := c.Node(0).TakeRoom(t)
+	_, err := c.KV(0).WaitChange(t.Context(), request)
+	wantReason(t, "WaitChange without free memory", err, pb.Reason_REASON_OVERLOADED)
+	release()
+	if reply, err := c.KV(0).WaitChange(t.Context(), request); !reply.GetPresentCut() {
+		t.Errorf("WaitChange returned %v, %v, want a version without its value", reply, err)
+	}
+	c.Node(0).TakeRoom(t)() // fails if a poll leaked its quota
+}

@@ -8,6 +8,7 @@ import (
 	"github.com/starling-db/starling/coordinator"
 	"github.com/starling-db/starling/internal/metadata"
 	"github.com/starling-db/starling/internal/rpcerr"
+	"github.com/starling-db/starling/node/admission"
 	pb "github.com/starling-db/starling/proto/starling/v1"
 	"github.com/starling-db/starling/ring"
 )
@@ -77,7 +78,10 @@ func (s *Service) pollItem(bucket string, item causal.ItemKey) (result pollResul
 	if err != nil {
 		return result, err
 	}
-	res, err := s.coordinator.GetLinearizable(ctx, coordinator.GetRequest{Item: item, Group: b.Group, Policy: b.Policy})
+	// A poll serves all waiters on the item, so it has its own memory quota.
+	call := &admission.Call{Context: ctx}
+	defer call.Quota.Release()
+	res, err := s.getLinearizable(call, coordinator.GetRequest{Item: item, Group: b.Group, Policy: b.Policy})
 	if err != nil {
 		return result, err
 	}
