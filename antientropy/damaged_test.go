@@ -62,7 +62,7 @@ func TestDamagedItems(t *testing.T) {
 	}
 	r := New(p.o)
 	look := func() []string {
-		report, err := r.Sync(t.Context(), asked, Scope{DryRun: true})
+		report, err := r.Sync(t.Context(), responderID, Scope{DryRun: true})
 		if err != nil {
 			t.Fatal(err)
 		}

@@ -201,21 +201,21 @@ func TestRebuild(t *testing.T) {
 
 // roundCluster is a fake that implements every node's side of a watermark round.
 type roundCluster struct {
-	t      *testing.T
-	mu     sync.Mutex
-	rng    *rand.Rand
-	parts  []RoundParticipants
-	away   map[ring.NodeID]bool
-	steps  []string
-	raised map[GroupPartition]int
+	t             *testing.T
+	mu            sync.Mutex
+	rng           *rand.Rand
+	parts         []RoundParticipants
+	downNodes     map[ring.NodeID]bool
+	steps         []string
+	advanceCounts map[GroupPartition]int
 }
 
-// note records a step and returns an error if the node is down.
-func (c *roundCluster) note(step string, id ring.NodeID) error {
+// recordStep records a step and returns an error if the node is down.
+func (c *roundCluster) recordStep(step string, id ring.NodeID) error {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	c.steps = append(c.steps, step)
-	if c.away[id] {
+	if c.downNodes[id] {
 		return errors.New("away")
 	}
 	return nil
@@ -227,23 +227,23 @@ func (c *roundCluster) CloseTimestamp(
 	if through >= at || through == 0 {
 		c.t.Errorf("a round at %v through %v", at, through)
 	}
-	return &pb.AttestReply{Process: 7, Floors: make([]uint64, len(parts))}, c.note("attest", id)
+	return &pb.AttestReply{Process: 7, Floors: make([]uint64, len(parts))}, c.recordStep("attest", id)
 }
 
 func (c *roundCluster) ProcessID(_ context.Context, id ring.NodeID) (uint64, error) {
-	return 7, c.note("confirm", id)
+	return 7, c.recordStep("confirm", id)
 }
 
 func (c *roundCluster) Sync(_ context.Context, pair OwnerPair) ([]uint32, error) {
-	return nil, c.note("compare", pair.A)
+	return nil, c.recordStep("compare", pair.A)
 }
 
 func (c *roundCluster) Advance(_ context.Context, _ uint64, _ causal.HLC, raise WatermarkUpdate) error {
-	err := c.note("raise", raise.Node)
+	err := c.recordStep("raise", raise.Node)
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	for _, p := range raise.Parts {
-		c.raised[p]++
+		c.advanceCounts[p]++
 	}
 	return err
 }
@@ -277,15 +277,15 @@ func TestScheduleAllAt(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		rng := rand.New(rand.NewPCG(3, 4))
-		c := &roundCluster{rng: rng, parts: randomParticipants(rng, 8), raised: map[GroupPartition]int{}}
+		c := &roundCluster{rng: rng, parts: randomParticipants(rng, 8), advanceCounts: map[GroupPartition]int{}}
 		r := c.run(t, 10*time.Minute)
 		r.ScheduleAllAt(time.Now().Add(time.Minute))
 		for _, rounds := range []int{1, 2, 2} {
 			time.Sleep(50 * time.Second)
 			c.mu.Lock()
 			for _, s := range c.parts {
-				if c.raised[s.GroupPartition] != rounds*len(s.Owners) {
-					t.Errorf("%d owners of %v were told, want %d times %d", c.raised[s.GroupPartition], s.GroupPartition, rounds, len(s.Owners))
+				if c.advanceCounts[s.GroupPartition] != rounds*len(s.Owners) {
+					t.Errorf("%d owners of %v were told, want %d times %d", c.advanceCounts[s.GroupPartition], s.GroupPartition, rounds, len(s.Owners))
 				}
 			}
 			c.mu.Unlock()
@@ -299,7 +299,7 @@ func TestRounds(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		rng := rand.New(rand.NewPCG(3, 4))
-		c := &roundCluster{rng: rng, parts: randomParticipants(rng, 8), away: map[ring.NodeID]bool{}, raised: map[GroupPartition]int{}}
+		c := &roundCluster{rng: rng, parts: randomParticipants(rng, 8), downNodes: map[ring.NodeID]bool{}, advanceCounts: map[GroupPartition]int{}}
 		interval := 10 * time.Minute
 		r := c.run(t, interval)
 		time.Sleep(35 * time.Second)
@@ -307,7 +307,7 @@ func TestRounds(t *testing.T) {
 			c.mu.Lock()
 			defer c.mu.Unlock()
 			steps, c.steps = c.steps, nil
-			all, c.raised = c.raised, map[GroupPartition]int{}
+			all, c.advanceCounts = c.advanceCounts, map[GroupPartition]int{}
 			return all, steps
 		}
 		all, steps := counts()
@@ -322,7 +322,7 @@ func TestRounds(t *testing.T) {
 		}
 		gone := nodeNumber(2)
 		c.mu.Lock()
-		c.away[gone] = true
+		c.downNodes[gone] = true
 		c.mu.Unlock()
 		time.Sleep(interval * 5 / 4)
 		all, _ = counts()
@@ -341,7 +341,7 @@ func TestRounds(t *testing.T) {
 			t.Errorf("%d setbacks, %d parts are held up", len(back), held)
 		}
 		c.mu.Lock()
-		c.away[gone] = false
+		c.downNodes[gone] = false
 		c.mu.Unlock()
 		r.ShortenBackoff()
 		time.Sleep(time.Minute)

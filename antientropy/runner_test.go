@@ -36,8 +36,8 @@ func TestRunner(t *testing.T) {
 		broken := errors.New("broken")
 		p.fail(func() error { return broken })
 		before := pass(12 * time.Minute)
-		if before.FailedSessions == 0 || !errors.Is(askedPeer(r).lastErr, broken) {
-			t.Errorf("%+v, %v", before, askedPeer(r).lastErr)
+		if before.FailedSessions == 0 || !errors.Is(responderSchedule(r).lastErr, broken) {
+			t.Errorf("%+v, %v", before, responderSchedule(r).lastErr)
 		}
 		if got := pass(2 * time.Minute); got.FailedSessions < before.FailedSessions+2 {
 			t.Errorf("%d and then %d failed: not tried again", before.FailedSessions, got.FailedSessions)
@@ -49,8 +49,8 @@ func TestRunner(t *testing.T) {
 			t.Error("exchanges with a node that is down")
 		}
 		p.down.Store(false)
-		r.ScheduleNow(asked)
-		if got := pass(2 * time.Second); got.Sessions != before.Sessions+1 || askedPeer(r).lastErr != nil {
+		r.ScheduleNow(responderID)
+		if got := pass(2 * time.Second); got.Sessions != before.Sessions+1 || responderSchedule(r).lastErr != nil {
 			t.Errorf("after it came back: %+v, before %+v", got, before)
 		}
 		if oldest, ok := r.OldestSyncTime(); !ok || time.Since(oldest) > 3*time.Second {
@@ -70,17 +70,17 @@ func TestRunnerOff(t *testing.T) {
 		if r.Run(ctx); r.Stats().Sessions != 0 {
 			t.Errorf("%+v", r.Stats())
 		}
-		if _, err := r.Sync(t.Context(), asked, Scope{}); err != nil {
+		if _, err := r.Sync(t.Context(), responderID, Scope{}); err != nil {
 			t.Errorf("one that is asked for: %v", err)
 		}
 	})
 }
 
-func TestNothingShared(t *testing.T) {
+func TestNoSharedPartitions(t *testing.T) {
 	p := newPair(t)
 	p.plan = SyncPlan{}
 	r := New(p.o)
-	if _, err := r.Sync(t.Context(), asked, Scope{}); !errors.Is(err, ErrNothingShared) {
+	if _, err := r.Sync(t.Context(), responderID, Scope{}); !errors.Is(err, ErrNothingShared) {
 		t.Error(err)
 	}
 }
@@ -114,7 +114,7 @@ func TestWindow(t *testing.T) {
 		if got := pass(time.Hour); got.Sessions != 0 {
 			t.Errorf("outside of the window: %+v", got)
 		}
-		if _, err := r.Sync(t.Context(), asked, Scope{Partitions: []int{0}}); err != nil || r.Stats().Sessions != 1 {
+		if _, err := r.Sync(t.Context(), responderID, Scope{Partitions: []int{0}}); err != nil || r.Stats().Sessions != 1 {
 			t.Errorf("one that is asked for: %v", err)
 		}
 		open.Store(true)
@@ -123,14 +123,14 @@ func TestWindow(t *testing.T) {
 			got.Fetched+got.Pushed == 20 {
 			t.Errorf("one that was stopped: %+v after %d looks", got, looks.Load())
 		}
-		if oldest, _ := r.OldestSyncTime(); time.Since(oldest) < time.Minute || askedPeer(r).lastErr != nil {
-			t.Errorf("%+v", askedPeer(r))
+		if oldest, _ := r.OldestSyncTime(); time.Since(oldest) < time.Minute || responderSchedule(r).lastErr != nil {
+			t.Errorf("%+v", responderSchedule(r))
 		}
 		if again := pass(time.Hour); again.Sessions != got.Sessions {
 			t.Errorf("it went on: %+v", again)
 		}
 		open.Store(true)
-		if got := pass(2 * time.Second); got.Sessions != 3 || time.Since(askedPeer(r).lastSuccess) > 2*time.Second {
+		if got := pass(2 * time.Second); got.Sessions != 3 || time.Since(responderSchedule(r).lastSuccess) > 2*time.Second {
 			t.Errorf("when it opened again: %+v", got)
 		}
 		p.requireEqual()
@@ -139,9 +139,9 @@ func TestWindow(t *testing.T) {
 	})
 }
 
-// askedPeer returns a copy of r's state for the peer of the test.
-func askedPeer(r *Runner) peerSchedule {
+// responderSchedule returns a copy of r's state for the peer of the test.
+func responderSchedule(r *Runner) peerSchedule {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	return *r.peers[asked]
+	return *r.peers[responderID]
 }

@@ -10,7 +10,7 @@ import (
 
 // A session scoped to one bucket repairs only that bucket, even in leaves that it shares with
 // another.
-func TestExchangeOfOneBucket(t *testing.T) {
+func TestSessionScopedToBucket(t *testing.T) {
 	p := newPair(t)
 	for i := range 50 {
 		for _, bucket := range []uint64{bucketA, bucketB} {
@@ -22,16 +22,16 @@ func TestExchangeOfOneBucket(t *testing.T) {
 		}
 	}
 	r := New(p.o)
-	got, err := r.Sync(t.Context(), asked, Scope{Bucket: bucketA})
+	got, err := r.Sync(t.Context(), responderID, Scope{Bucket: bucketA})
 	if err != nil || got.Items != 10 || got.Pushed != 5 {
 		t.Errorf("%+v, %v", got, err)
 	}
 	for bucket, want := range map[uint64]uint64{bucketA: 0, bucketB: 10} {
-		if got, err := r.Sync(t.Context(), asked, Scope{Bucket: bucket, DryRun: true}); err != nil || got.Unlike != want {
+		if got, err := r.Sync(t.Context(), responderID, Scope{Bucket: bucket, DryRun: true}); err != nil || got.Unlike != want {
 			t.Errorf("bucket %d: %d items differ, want %d, %v", bucket, got.Unlike, want, err)
 		}
 	}
-	if got, err := r.Sync(t.Context(), asked, Scope{Bucket: 99}); err != nil || got.Partitions != 0 {
+	if got, err := r.Sync(t.Context(), responderID, Scope{Bucket: 99}); err != nil || got.Partitions != 0 {
 		t.Errorf("a bucket that is not shared: %+v, %v", got, err)
 	}
 	p.sync()

@@ -32,23 +32,23 @@ const (
 
 // pair is two replicas of all partitions. The first initiates the sessions.
 type pair struct {
-	t      *testing.T
-	stores [2]*storage.Store
-	o      Options
-	plan   SyncPlan
-	down   atomic.Bool
-	future []causal.HLC // timestamps that Observe rejects
-	hlc    causal.HLC
-	rounds int   // number of messages
-	sent   int64 // request and reply bytes, excluding item states
-	// meddle, if set, modifies a reply before it is delivered.
-	meddle func(*pb.CompareItemsReply)
-	// broken, if set, returns the error to inject for each message. It may be replaced while
+	t            *testing.T
+	stores       [2]*storage.Store
+	o            Options
+	plan         SyncPlan
+	down         atomic.Bool
+	future       []causal.HLC // timestamps that Observe rejects
+	hlc          causal.HLC
+	messageCount int   // number of messages
+	sent         int64 // request and reply bytes, excluding item states
+	// mutateReply, if set, modifies a reply before it is delivered.
+	mutateReply func(*pb.CompareItemsReply)
+	// injectError, if set, returns the error to inject for each message. It may be replaced while
 	// sessions are running.
-	broken atomic.Pointer[func() error]
+	injectError atomic.Pointer[func() error]
 }
 
-var asked = ring.NodeID{2}
+var responderID = ring.NodeID{2}
 
 func newPair(t *testing.T, change ...func(*Options)) *pair {
 	t.Helper()
@@ -82,7 +82,7 @@ func newPair(t *testing.T, change ...func(*Options)) *pair {
 }
 
 func (p *pair) Plan(ring.NodeID) SyncPlan          { return p.plan }
-func (p *pair) ScheduledPeers() []ring.NodeID      { return []ring.NodeID{asked} }
+func (p *pair) ScheduledPeers() []ring.NodeID      { return []ring.NodeID{responderID} }
 func (p *pair) Name(id ring.NodeID) string         { return id.String() }
 func (p *pair) FullyHealthy(ring.NodeID) bool      { return !p.down.Load() }
 func (p *pair) OnStale(GroupPartition, causal.HLC) {}
@@ -96,9 +96,9 @@ func (p *pair) Observe(h causal.HLC) error {
 
 // message counts a message and returns the injected failure, if any.
 func (p *pair) message(bytes int) error {
-	p.rounds++
+	p.messageCount++
 	p.sent += int64(bytes)
-	if fail := p.broken.Load(); fail != nil {
+	if fail := p.injectError.Load(); fail != nil {
 		return (*fail)()
 	}
 	return nil
@@ -112,8 +112,8 @@ func (p *pair) Call(ctx context.Context, _ ring.NodeID, epoch uint64, req *pb.Pe
 		p.t.Errorf("a question of epoch %d", epoch)
 	}
 	reply, err := respond(ctx, Responder{Store: p.stores[1], Plan: p.plan, StaleHandler: p}, req)
-	if items := reply.GetCompareItems(); items != nil && p.meddle != nil {
-		p.meddle(items)
+	if items := reply.GetCompareItems(); items != nil && p.mutateReply != nil {
+		p.mutateReply(items)
 	}
 	p.sent += int64(proto.Size(reply))
 	for _, item := range reply.GetCompareItems().GetItems() {
@@ -144,7 +144,7 @@ func respond(ctx context.Context, a Responder, req *pb.PeerRequest) (*pb.PeerRep
 	}
 }
 
-func (p *pair) fail(f func() error) { p.broken.Store(&f) }
+func (p *pair) fail(f func() error) { p.injectError.Store(&f) }
 
 func itemKey(bucket uint64, partition, sort string) storage.Key {
 	return storage.Key{Bucket: bucket, Token: uint64(ring.TokenOf(bucket, []byte(partition))), Partition: []byte(partition), Sort: []byte(sort)}
@@ -177,8 +177,8 @@ func (p *pair) put(k storage.Key, s causal.State, on ...int) {
 func (p *pair) sync() *pb.CompareResponse {
 	p.t.Helper()
 	r := New(p.o)
-	p.rounds, p.sent = 0, 0
-	report, err := r.Sync(p.t.Context(), asked, Scope{})
+	p.messageCount, p.sent = 0, 0
+	report, err := r.Sync(p.t.Context(), responderID, Scope{})
 	if err != nil {
 		p.t.Fatal(err)
 	}
@@ -210,7 +210,7 @@ func (p *pair) requireEqual() {
 }
 
 // Arbitrarily diverged replicas converge after one session, without losing data.
-func TestExchangeConverges(t *testing.T) {
+func TestSessionConverges(t *testing.T) {
 	for seed := range uint64(20) {
 		p := newPair(t)
 		r := rand.New(rand.NewPCG(seed, 1))
@@ -250,8 +250,8 @@ func TestExchangeConverges(t *testing.T) {
 		if len(want) > 0 {
 			t.Errorf("seed %d: %d items are lost", seed, len(want))
 		}
-		if report := p.sync(); report.Fetched+report.Pushed+report.Leaves > 0 || p.rounds != 1 {
-			t.Errorf("seed %d: a second exchange: %+v in %d messages", seed, report, p.rounds)
+		if report := p.sync(); report.Fetched+report.Pushed+report.Leaves > 0 || p.messageCount != 1 {
+			t.Errorf("seed %d: a second exchange: %+v in %d messages", seed, report, p.messageCount)
 		}
 	}
 }
@@ -304,7 +304,7 @@ func TestSessionWithLargeLeaf(t *testing.T) {
 }
 
 // Large states do not stall a session.
-func TestExchangeOfLargeStates(t *testing.T) {
+func TestSessionWithLargeStates(t *testing.T) {
 	p := newPair(t)
 	for i := range 9 {
 		s := p.version(string(make([]byte, 700<<10)))
@@ -326,7 +326,7 @@ func TestSessionRehashesLeaves(t *testing.T) {
 		// Simulate a bug that changes a leaf's items without updating its hash.
 		corruptLeaf(t, p.stores[wrong], itemKey(bucketA, "3", ""))
 		r := New(p.o)
-		_, err := r.Sync(t.Context(), asked, Scope{})
+		_, err := r.Sync(t.Context(), responderID, Scope{})
 		if got := r.Stats(); err != nil || got.Leaves != 1 || got.Fetched+got.Pushed != 0 ||
 			got.CorrectedLeaves != uint64(1-wrong) {
 			t.Errorf("side %d: %+v, %v", wrong, got, err)
@@ -351,7 +351,7 @@ func TestInterruptedSession(t *testing.T) {
 			}
 			return nil
 		})
-		_, err := runner.Sync(t.Context(), asked, Scope{})
+		_, err := runner.Sync(t.Context(), responderID, Scope{})
 		if err == nil {
 			break
 		}
@@ -367,7 +367,7 @@ func TestInterruptedSession(t *testing.T) {
 }
 
 // The initiator rejects malformed replies.
-func TestHostileAnswers(t *testing.T) {
+func TestInvalidReplies(t *testing.T) {
 	foreign := itemKey(bucketA, "elsewhere", "")
 	for name, meddle := range map[string]func(*pb.CompareItemsReply){
 		"an item of another leaf": func(a *pb.CompareItemsReply) { a.Items[0].Key = storage.AppendKey(nil, foreign)[1:] },
@@ -383,9 +383,9 @@ func TestHostileAnswers(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			p := newPair(t)
 			p.put(itemKey(bucketA, "0", ""), p.version("v"), 1)
-			p.meddle = meddle
+			p.mutateReply = meddle
 			r := New(p.o)
-			if report, err := r.Sync(t.Context(), asked, Scope{}); !errors.Is(err, ErrInvalidMessage) || report.GetFetched() != 0 {
+			if report, err := r.Sync(t.Context(), responderID, Scope{}); !errors.Is(err, ErrInvalidMessage) || report.GetFetched() != 0 {
 				t.Errorf("%+v, %v", report, err)
 			}
 		})
@@ -396,7 +396,7 @@ func TestHostileAnswers(t *testing.T) {
 func TestMismatchedReply(t *testing.T) {
 	p := newPair(t)
 	p.o.Peer = emptyReplies{p}
-	if _, err := New(p.o).Sync(t.Context(), asked, Scope{}); !errors.Is(err, ErrInvalidMessage) {
+	if _, err := New(p.o).Sync(t.Context(), responderID, Scope{}); !errors.Is(err, ErrInvalidMessage) {
 		t.Error(err)
 	}
 }
@@ -464,7 +464,7 @@ func TestDryRun(t *testing.T) {
 	}
 	r := New(p.o)
 	for range 2 {
-		report, err := r.Sync(t.Context(), asked, Scope{DryRun: true})
+		report, err := r.Sync(t.Context(), responderID, Scope{DryRun: true})
 		if err != nil || report.Unlike != uint64(len(want)) || len(report.Keys) != len(want) ||
 			report.Fetched+report.Pushed+r.Stats().CorrectedLeaves != 0 {
 			t.Fatalf("%+v, %v", report, err)
@@ -476,11 +476,11 @@ func TestDryRun(t *testing.T) {
 		}
 	}
 	// A session scoped to some partitions does not repair the others.
-	report, err := r.Sync(t.Context(), asked, Scope{Partitions: []int{1, 5}})
+	report, err := r.Sync(t.Context(), responderID, Scope{Partitions: []int{1, 5}})
 	if err != nil || report.Partitions != 2 {
 		t.Errorf("%+v, %v", report, err)
 	}
-	left, err := r.Sync(t.Context(), asked, Scope{DryRun: true})
+	left, err := r.Sync(t.Context(), responderID, Scope{DryRun: true})
 	// An item with a different state on each side counts as both fetched and pushed.
 	if err != nil || left.Unlike == 0 || left.Unlike == uint64(len(want)) || uint64(len(want))-left.Unlike > report.Fetched+report.Pushed {
 		t.Errorf("%d of %d differ still, %+v, %v", left.Unlike, len(want), report, err)

@@ -155,7 +155,7 @@ func TestPruneVector(t *testing.T) {
 		var last Version
 		for a := range Actor(actors) {
 			it.Floor = NewHLC(int64(it.ms), 0)
-			last = it.write(a+1, Write{Context: saw(last)})
+			last = it.write(a+1, Write{Context: contextOf(last)})
 		}
 		level := afterWindow(last.Dot.HLC)
 		it.ms, it.Floor, it.PurgeLevel = int(level.Millis()), level, level

@@ -62,8 +62,8 @@ func TestGoldenPurged(t *testing.T) {
 	}
 }
 
-// randomRealState extends randomState with random values, tombstones and expiration times.
-func randomRealState(rng *rand.Rand) State {
+// randomStateWithValues extends randomState with random values, tombstones and expiration times.
+func randomStateWithValues(rng *rand.Rand) State {
 	s := randomState(rng, Siblings)
 	for i := range s.Versions {
 		v := &s.Versions[i]
@@ -76,8 +76,8 @@ func randomRealState(rng *rand.Rand) State {
 	return s
 }
 
-// TestGoldenOrder pins the encoding of a version's Paxos metadata.
-func TestGoldenOrder(t *testing.T) {
+// TestGoldenPaxosMeta pins the encoding of a version's Paxos metadata.
+func TestGoldenPaxosMeta(t *testing.T) {
 	v := Version{Dot: Dot{1, 2}, Value: []byte("v"),
 		Paxos: &PaxosMeta{Ballot: Ballot{3, 4}, FencingToken: 5, NewestEvictedMillis: 6, NewestRetriedMillis: 7, RejectedIDs: []RequestID{rid(1)}}}
 	raw, _ := hex.DecodeString("01" + "00" + "01" + "10" + "00000000000000010000000000000002" +
@@ -104,7 +104,7 @@ func TestGoldenOrder(t *testing.T) {
 func TestEncodingRoundTrip(t *testing.T) {
 	rng := newRand(4)
 	for range 3_000 {
-		s := randomRealState(rng)
+		s := randomStateWithValues(rng)
 		b := AppendState(nil, s)
 		back, err := DecodeState(b)
 		if err != nil || !sameState(s, back) || len(b) != s.Size() {
@@ -162,7 +162,7 @@ func TestNonCanonicalIsRejected(t *testing.T) {
 		"count beyond input":   {1, 0, 0xff, 0xff, 0xff, 0xff, 0x0f},
 		"versions unordered":   encode(v2, v1),
 		"one dot twice":        encode(v1, v1),
-		"replaced version":     encode(v1, ver(2, 20, 2, saw(v1))),
+		"replaced version":     encode(v1, ver(2, 20, 2, contextOf(v1))),
 		"replaced by its id":   encode(v1, ver(2, 20, 2, NewPast(nil, []RequestID{rid(1)}))),
 		"one request twice":    encode(v1, ver(2, 20, 1, Past{})),
 		"saw its own dot":      withPast(NewPast([]Dot{{9, 90}}, nil)),
@@ -229,7 +229,7 @@ func FuzzDecodeState(f *testing.F) {
 	f.Add([]byte{1, 0, 0xff, 0xff, 0xff, 0xff, 0x0f})
 	rng := newRand(5)
 	for range 8 {
-		f.Add(AppendState(nil, randomRealState(rng)))
+		f.Add(AppendState(nil, randomStateWithValues(rng)))
 	}
 	f.Fuzz(func(t *testing.T, b []byte) {
 		s, err := DecodeState(b)

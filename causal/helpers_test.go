@@ -31,8 +31,8 @@ func ver(actor, hlc uint64, n int, past Past) Version {
 
 func state(vs ...Version) State { return State{Versions: vs} }
 
-// saw returns the causal history of a writer that has read vs.
-func saw(vs ...Version) Past { return State{Versions: vs}.Context() }
+// contextOf returns the causal history of a writer that has read vs.
+func contextOf(vs ...Version) Past { return State{Versions: vs}.Context() }
 
 func mergeAll(p Policy, ss ...State) State {
 	var out State

@@ -212,7 +212,7 @@ func TestClockIsUniqueAcrossGoroutines(t *testing.T) {
 }
 
 // Peek is never behind the wall clock or Latest, and changes neither the clock nor its bound.
-func TestClockCurrent(t *testing.T) {
+func TestClockPeek(t *testing.T) {
 	c, now := testClock(NewHLC(900, 0))
 	if got := c.Peek(); got != NewHLC(1000, 0) || c.Latest() != NewHLC(900, 0) {
 		t.Errorf("%v, latest %v: looking needs no bound, and moves nothing", got, c.Latest())

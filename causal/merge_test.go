@@ -266,7 +266,7 @@ func TestMergeLinearizable(t *testing.T) {
 	}
 }
 
-func TestMergeJoinsThePastsOfOneDot(t *testing.T) {
+func TestMergeJoinsHistoriesOfSameDot(t *testing.T) {
 	a := ver(1, 10, 1, NewPast([]Dot{{2, 5}}, []RequestID{rid(2)}))
 	b := ver(1, 10, 1, NewPast([]Dot{{2, 4}, {3, 3}}, []RequestID{rid(3)}))
 	want := NewPast([]Dot{{2, 5}, {3, 3}}, []RequestID{rid(2), rid(3)})
@@ -284,7 +284,7 @@ func TestMergeJoinsThePastsOfOneDot(t *testing.T) {
 
 func TestMergeReusesInput(t *testing.T) {
 	v1 := ver(1, 10, 1, Past{})
-	v2 := ver(2, 20, 2, saw(v1))
+	v2 := ver(2, 20, 2, contextOf(v1))
 	v3 := ver(3, 15, 3, Past{})
 	older, newer := state(v1, v3), state(v3, v2)
 	for name, in := range map[string][2]State{
@@ -307,7 +307,7 @@ func TestMergeReusesInput(t *testing.T) {
 // data.
 func TestReusedRequestID(t *testing.T) {
 	x1 := ver(1, 10, 1, Past{})
-	y := ver(2, 20, 2, saw(x1))
+	y := ver(2, 20, 2, contextOf(x1))
 	x2 := ver(3, 30, 1, NewPast([]Dot{y.Dot}, []RequestID{y.RequestID}))
 	wantRequests(t, Merge(Siblings, state(y), state(x2)), 1)
 	wantRequests(t, Merge(Siblings, state(x2), state(y)), 1)

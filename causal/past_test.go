@@ -104,7 +104,7 @@ func TestStateOverwriteContext(t *testing.T) {
 // A delete reaches two replicas, followed by a put. The client retries the delete at a replica that
 // missed both, which creates a second tombstone with a context read from the others. The put must
 // survive on every replica.
-func TestDeleteRepeatedByOneWhoMissedIt(t *testing.T) {
+func TestDeleteRetriedAtStaleReplica(t *testing.T) {
 	old := ver(1, 10, 1, Past{})
 	behind := state(old)
 	done, _ := Mint(Siblings, behind, 2, 20, Write{Context: behind.OverwriteContext(rid(2)), RequestID: rid(2), Tombstone: true})
@@ -140,7 +140,7 @@ func TestStateLiveAndKnown(t *testing.T) {
 }
 
 func TestDigest(t *testing.T) {
-	v1, v2 := ver(1, 10, 1, Past{}), ver(2, 20, 2, saw(ver(3, 5, 3, Past{})))
+	v1, v2 := ver(1, 10, 1, Past{}), ver(2, 20, 2, contextOf(ver(3, 5, 3, Past{})))
 	if (State{Floor: 7}).Digest() != (Digest{}) {
 		t.Fatal("a state without versions has the zero digest")
 	}

@@ -7,8 +7,8 @@ import (
 	"time"
 )
 
-// asked returns the nth request ID with the timestamp ms.
-func asked(ms int64, n int) RequestID {
+// requestIDAt returns the nth request ID with the timestamp ms.
+func requestIDAt(ms int64, n int) RequestID {
 	r, err := NewRequestID(ms, bytes.NewReader([]byte{0, byte(n >> 8), 0, byte(n), 0, 0, 0, 0, 0, 0}))
 	if err != nil {
 		panic(err)
@@ -33,7 +33,7 @@ func TestRegisterRetainsRequestIDs(t *testing.T) {
 		if len(s.Versions) > 0 && rng.IntN(3) == 0 {
 			h = max(s.MaxHLC().Next(), NewHLC(now-int64(rng.IntN(500)), 0)) // ignores rejections
 		}
-		id, again := asked(h.Millis()-int64(rng.IntN(200)), i), rng.IntN(10) == 0
+		id, again := requestIDAt(h.Millis()-int64(rng.IntN(200)), i), rng.IntN(10) == 0
 		if len(ids) > 0 && rng.IntN(2) == 0 {
 			id = ids[max(0, len(ids)-1-rng.IntN(3000))]
 			again = !retried[id] || rng.IntN(2) == 0
@@ -74,24 +74,24 @@ func TestRegisterRetainsRequestIDs(t *testing.T) {
 	}
 }
 
-func TestNoteKeepsContent(t *testing.T) {
+func TestRecordRejectionKeepsContent(t *testing.T) {
 	at := func(ms int64) Dot { return Dot{1, NewHLC(ms, 0)} }
-	w := Write{RequestID: asked(1_000_000, 1), Value: []byte("v"), TTL: time.Second}
+	w := Write{RequestID: requestIDAt(1_000_000, 1), Value: []byte("v"), TTL: time.Second}
 	s := ApplyRegisterWrite(State{}, at(1_000_000), w, 9)
-	live := RecordRejection(s, at(1_000_500), asked(1_000_500, 2)).Versions[0]
+	live := RecordRejection(s, at(1_000_500), requestIDAt(1_000_500, 2)).Versions[0]
 	if live.Dot != at(1_000_000) || string(live.Value) != "v" || live.Tombstone ||
 		live.Paxos.FencingToken != 9 || live.RequestID != w.RequestID {
 		t.Errorf("a value that a refusal was noted upon is %+v", live)
 	}
-	gone := RecordRejection(s, at(1_001_000), asked(1_000_500, 2)).Versions[0]
+	gone := RecordRejection(s, at(1_001_000), requestIDAt(1_000_500, 2)).Versions[0]
 	if gone.Dot != at(1_000_000) || !gone.Tombstone || gone.Value != nil || gone.ExpiresAt != 0 {
 		t.Errorf("an expired value that a refusal was noted upon is %+v", gone)
 	}
 	if s.Versions[0].Tombstone || len(s.Versions[0].Paxos.RejectedIDs) != 0 {
 		t.Error("the state before was changed")
 	}
-	if none := RecordRejection(State{}, at(5), asked(5, 2)).Versions[0]; none.Dot != at(5) || !none.Tombstone ||
-		!slices.Equal(none.Paxos.RejectedIDs, []RequestID{asked(5, 2)}) {
+	if none := RecordRejection(State{}, at(5), requestIDAt(5, 2)).Versions[0]; none.Dot != at(5) || !none.Tombstone ||
+		!slices.Equal(none.Paxos.RejectedIDs, []RequestID{requestIDAt(5, 2)}) {
 		t.Errorf("a refusal of a change of nothing left %+v", none)
 	}
 }
@@ -102,7 +102,7 @@ func TestPurgeKeepsRejectedIDs(t *testing.T) {
 	old, now := NewHLC(1_000_000, 0), NewHLC(9_000_000, 0)
 	for _, tombstone := range []bool{false, true} {
 		s := ApplyRegisterWrite(State{}, Dot{1, old}, Write{Value: []byte("v"), Tombstone: tombstone}, 0)
-		s = RecordRejection(s, Dot{1, now}, asked(now.Millis(), 1)).WithBallot(Ballot{Number: uint64(now)})
+		s = RecordRejection(s, Dot{1, now}, requestIDAt(now.Millis(), 1)).WithBallot(Ballot{Number: uint64(now)})
 		if kept, some := Purge(s, now, now-1); some || s.PurgeableAt() != now {
 			t.Errorf("tombstone %t: purged to %s before its time, %v", tombstone, show(kept), s.PurgeableAt())
 		}

@@ -29,9 +29,9 @@ func (r *replica) del(hlc HLC, n int, ctx Past) State {
 	return r.State
 }
 
-// everyOrder merges the states in every order and checks which requests survive. It also checks
+// checkAllMergeOrders merges the states in every order and checks which requests survive. It also checks
 // that redelivering any state has no effect.
-func everyOrder(t *testing.T, states []State, want ...int) {
+func checkAllMergeOrders(t *testing.T, states []State, want ...int) {
 	t.Helper()
 	permute(states, func(order []State) {
 		s := mergeAll(Siblings, order...)
@@ -62,32 +62,32 @@ func permute[T any](xs []T, visit func([]T)) {
 func TestBlindWritesCreateSiblingsUntilResolved(t *testing.T) {
 	a, b, c := newReplica(), newReplica(), newReplica()
 	sa, sb := a.put(10, 1, Past{}), b.put(11, 2, Past{})
-	everyOrder(t, []State{sa, sb}, 1, 2)
+	checkAllMergeOrders(t, []State{sa, sb}, 1, 2)
 
 	ctx := Merge(Siblings, sa, sb).Context()
-	everyOrder(t, []State{sa, sb, c.put(20, 3, ctx)}, 3) // c has seen neither
+	checkAllMergeOrders(t, []State{sa, sb, c.put(20, 3, ctx)}, 3) // c has seen neither
 	a.State = Merge(Siblings, sa, sb)
-	everyOrder(t, []State{sa, sb, a.put(21, 4, ctx)}, 4) // a has seen both
+	checkAllMergeOrders(t, []State{sa, sb, a.put(21, 4, ctx)}, 4) // a has seen both
 
 	// Both writers resolved the same siblings concurrently, so their writes conflict again.
-	everyOrder(t, []State{sa, sb, c.State, a.State}, 3, 4)
+	checkAllMergeOrders(t, []State{sa, sb, c.State, a.State}, 3, 4)
 }
 
 func TestRetryAtAnotherCoordinatorIsOneWrite(t *testing.T) {
 	a, b := newReplica(), newReplica()
 	first, second := a.put(10, 1, Past{}), b.put(20, 1, Past{})
-	everyOrder(t, []State{first, second}, 1)
+	checkAllMergeOrders(t, []State{first, second}, 1)
 	if s := Merge(Siblings, first, second); s.Versions[0].Dot.HLC != 20 {
 		t.Fatalf("the higher dot should stay: %s", show(s))
 	}
 }
 
-func TestRetryWhoseTwinWasReplaced(t *testing.T) {
+func TestRetryAfterOriginalWasReplaced(t *testing.T) {
 	a, b, c := newReplica(), newReplica(), newReplica()
 	twin := a.put(10, 1, Past{})
 	successor := c.put(20, 2, twin.Context())
 	late := b.put(30, 1, Past{}) // b has seen neither and creates a newer duplicate
-	everyOrder(t, []State{twin, successor, late}, 2)
+	checkAllMergeOrders(t, []State{twin, successor, late}, 2)
 
 	deleted := c.del(25, 3, successor.Context())
 	s := mergeAll(Siblings, twin, late, deleted)
@@ -103,11 +103,11 @@ func TestRetryWhoseTwinWasReplaced(t *testing.T) {
 	}
 }
 
-func TestReaderOfTheLaterTwinReplacesBoth(t *testing.T) {
+func TestContextOfRetryReplacesBothAttempts(t *testing.T) {
 	a, b, c := newReplica(), newReplica(), newReplica()
 	first, second := a.put(10, 1, Past{}), b.put(20, 1, Past{})
 	successor := c.put(30, 2, second.Context())
-	everyOrder(t, []State{first, second, successor}, 2)
+	checkAllMergeOrders(t, []State{first, second, successor}, 2)
 }
 
 // The next four tests are riak_test's kv679 scenarios; see docs/internals/failure-catalog.md.
@@ -118,8 +118,8 @@ func TestPutAfterPurgedTombstone(t *testing.T) { // kv679_tombstone
 	tomb := a.del(20, 2, written.Context())
 	a = newReplica() // the record was dropped, so the actor is a new one
 	again := a.put(30, 3, Past{})
-	everyOrder(t, []State{again, written}, 1, 3) // no write covers the old copy, so it survives
-	everyOrder(t, []State{again, written, tomb}, 2, 3)
+	checkAllMergeOrders(t, []State{again, written}, 1, 3) // no write covers the old copy, so it survives
+	checkAllMergeOrders(t, []State{again, written, tomb}, 2, 3)
 	if !mergeAll(Siblings, tomb, again).Live() {
 		t.Fatal("the old tombstone ate a new write")
 	}
@@ -133,11 +133,11 @@ func TestNoDotReuseAfterStateLoss(t *testing.T) { // kv679_dataloss
 	a = newReplica()
 	// The worst case: the clock is back where it was.
 	lost := a.put(10, 3, Past{})
-	everyOrder(t, []State{sb, lost}, 2, 3)
-	everyOrder(t, []State{sa, sb, lost}, 2, 3)
+	checkAllMergeOrders(t, []State{sb, lost}, 2, 3)
+	checkAllMergeOrders(t, []State{sa, sb, lost}, 2, 3)
 }
 
-func TestFallbackThatForgetsTwice(t *testing.T) { // kv679_dataloss_fb, fb2
+func TestFallbackLosesStateTwice(t *testing.T) { // kv679_dataloss_fb, fb2
 	owner, fallback := newReplica(), newReplica()
 	first := fallback.put(10, 1, Past{})
 	owner.State = Merge(Siblings, owner.State, first)
@@ -147,7 +147,7 @@ func TestFallbackThatForgetsTwice(t *testing.T) { // kv679_dataloss_fb, fb2
 	third := owner.put(30, 3, owner.Context())
 	fallback = newReplica()
 	fourth := fallback.put(40, 4, Past{})
-	everyOrder(t, []State{first, second, third, fourth}, 3, 4)
+	checkAllMergeOrders(t, []State{first, second, third, fourth}, 3, 4)
 }
 
 func TestActorReuseAfterStateLossLosesData(t *testing.T) {
@@ -168,7 +168,7 @@ func TestInterleavedWritersDontExplode(t *testing.T) {
 		// Each writer's context covers only its own last write and that write's history.
 		r.put(HLC(10*n), n, ctx[n%2])
 		mine := indexOfDot(r.Versions, Dot{r.actor, HLC(10 * n)})
-		ctx[n%2] = saw(r.Versions[mine])
+		ctx[n%2] = contextOf(r.Versions[mine])
 		if len(r.Versions) > 2 {
 			t.Fatalf("%d siblings after %d writes of two clients", len(r.Versions), n)
 		}
@@ -201,7 +201,7 @@ func TestMintNeverLetsAVersionSeeItself(t *testing.T) {
 	other := newReplica()
 	again := other.put(20, 1, seen)
 	checkCanonical(t, again)
-	everyOrder(t, []State{r.State, again}, 1)
+	checkAllMergeOrders(t, []State{r.State, again}, 1)
 
 	// A forged context covers future timestamps of this actor.
 	forged := NewPast([]Dot{{other.actor, 1000}}, nil)

@@ -37,10 +37,10 @@ type rules struct {
 	noRetries   bool
 }
 
-// sound reports whether replicas must know the same request IDs as the oracle. That excludes
+// tracksAllRequestIDs reports whether replicas must know the same request IDs as the oracle. That excludes
 // last-write-wins, which drops some IDs, and violated rules, which should be detected through lost
 // or resurrected data instead.
-func (r rules) sound() bool { return r == rules{policy: Siblings} }
+func (r rules) tracksAllRequestIDs() bool { return r == rules{policy: Siblings} }
 
 type simToken struct {
 	ctx  Past
@@ -58,7 +58,7 @@ type simReplica struct {
 	skew  time.Duration
 	actor Actor
 
-	actorDrawn bool
+	hasActor bool
 
 	state, durable      State
 	known, durableKnown writeSet
@@ -177,12 +177,12 @@ func (w *sim) retry(i int) {
 func (w *sim) put(i, n int) {
 	r, wr := w.replicas[i], w.writes[n].write
 	_, known := r.state.FindRequest(wr.RequestID)
-	if w.sound() && known != w.oracleKnows(r.known, n) {
+	if w.tracksAllRequestIDs() && known != w.oracleKnows(r.known, n) {
 		w.fail("replica %d: request %d known is %t in %s", i, n, known, show(r.state))
 	}
 	if !known {
-		if !r.actorDrawn {
-			r.actor, r.actorDrawn = Actor(w.rng.Uint64()), true
+		if !r.hasActor {
+			r.actor, r.hasActor = Actor(w.rng.Uint64()), true
 		}
 		h, err := r.clock.NowAfter(max(r.state.MaxHLC(), wr.Context.MaxHLC()))
 		if err != nil {
@@ -278,7 +278,7 @@ func (w *sim) read() {
 	if w.forgetIDs {
 		tok.ctx = NewPast(tok.ctx.Vector(), nil)
 	}
-	if got := idSet(tok.ctx.Replaced()); w.sound() && got != tok.seen {
+	if got := idSet(tok.ctx.Replaced()); w.tracksAllRequestIDs() && got != tok.seen {
 		w.fail("context names %v, want %v", got.list(), tok.seen.list())
 	}
 	w.log("read -> %s, context has seen %b", s, tok.seen)
@@ -301,7 +301,7 @@ func (w *sim) sync(i int) {
 func (w *sim) crash(i int) {
 	r := w.replicas[i]
 	r.state, r.known, r.best = r.durable, r.durableKnown, r.durableBest
-	r.actorDrawn = r.actorDrawn && w.keepActor
+	r.hasActor = r.hasActor && w.keepActor
 	w.log("crash %d -> %s", i, r.state)
 	w.check(i)
 }
@@ -311,7 +311,7 @@ func (w *sim) drop(i int) {
 	r := w.replicas[i]
 	w.send(i)
 	r.state, r.known, r.best = State{}, 0, Dot{}
-	r.actorDrawn = r.actorDrawn && w.keepActor
+	r.hasActor = r.hasActor && w.keepActor
 	w.sync(i)
 	w.log("drop %d", i)
 }
@@ -374,7 +374,7 @@ func simRuns() uint64 {
 	return 400
 }
 
-func TestReplicasHoldWhatTheOracleSays(t *testing.T) {
+func TestReplicasMatchOracle(t *testing.T) {
 	for _, p := range []Policy{Siblings, LastWriteWins} {
 		t.Run(p.String(), func(t *testing.T) {
 			t.Parallel()

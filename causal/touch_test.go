@@ -9,8 +9,8 @@ import (
 
 func second(n int64) HLC { return NewHLC(n*1000, 0) }
 
-// written returns s after a writer that has read s applies request n at the given second.
-func written(p Policy, s State, n int, at int64, w Write) State {
+// afterWrite returns s after a writer that has read s applies request n at the given second.
+func afterWrite(p Policy, s State, n int, at int64, w Write) State {
 	w.Context, w.RequestID = s.Context(), rid(n)
 	s, _ = Mint(p, s, Actor(n), second(at), w)
 	return s
@@ -27,10 +27,10 @@ func touched(t *testing.T, s State, at int64, ttl time.Duration) State {
 
 func TestTouchMerges(t *testing.T) {
 	for _, p := range []Policy{Siblings, LastWriteWins} {
-		base := written(p, State{}, 1, 10, Write{Value: []byte("v"), TTL: time.Minute})
+		base := afterWrite(p, State{}, 1, 10, Write{Value: []byte("v"), TTL: time.Minute})
 		long, short := touched(t, base, 30, time.Hour), touched(t, base, 31, time.Second)
-		deleted := written(p, base, 2, 20, Write{Tombstone: true})
-		replaced := written(p, base, 2, 20, Write{Value: []byte("w")})
+		deleted := afterWrite(p, base, 2, 20, Write{Tombstone: true})
+		replaced := afterWrite(p, base, 2, 20, Write{Value: []byte("w")})
 		purged := State{Floor: second(25), PurgeLevel: second(25)}
 		for name, c := range map[string]struct{ other, want State }{
 			"untouched copy":         {base, long},
@@ -84,7 +84,7 @@ func TestTouchSelectsVersions(t *testing.T) {
 }
 
 func TestPurgeWaitsForTouch(t *testing.T) {
-	base := written(Siblings, State{}, 1, 10, Write{TTL: time.Minute})
+	base := afterWrite(Siblings, State{}, 1, 10, Write{TTL: time.Minute})
 	if _, some := Purge(touched(t, base, 30, time.Hour), second(500), second(400)); some {
 		t.Error("an extended value was purged by its first expiration time")
 	}
@@ -98,7 +98,7 @@ func TestPurgeWaitsForTouch(t *testing.T) {
 }
 
 func TestTouchEncoding(t *testing.T) {
-	base := written(Siblings, State{}, 1, 10, Write{Value: []byte("v")})
+	base := afterWrite(Siblings, State{}, 1, 10, Write{Value: []byte("v")})
 	for _, ttl := range []time.Duration{0, time.Hour} {
 		s := touched(t, base, 30, ttl)
 		b := AppendState(nil, s)

@@ -15,8 +15,8 @@ import (
 	"github.com/starling-db/starling/test/memcluster"
 )
 
-// archived starts a single node with archiving enabled and returns a client for it.
-func archived(t *testing.T, configure func(*config.Config)) *client.Client {
+// openArchivingClient starts a single node with archiving enabled and returns a client for it.
+func openArchivingClient(t *testing.T, configure func(*config.Config)) *client.Client {
 	t.Helper()
 	c := open(t, memcluster.StartWith(t, configure, "default"))
 	if err := c.SetArchiving(t.Context(), true); err != nil {
@@ -26,25 +26,25 @@ func archived(t *testing.T, configure func(*config.Config)) *client.Client {
 	return c
 }
 
-// stream is a watch from which the test pulls one batch of changes at a time.
-type stream struct {
+// watchStream is a watch from which the test pulls one batch of changes at a time.
+type watchStream struct {
 	t    *testing.T
 	next func() (client.Changes, error, bool)
 }
 
-func watch(t *testing.T, c *client.Client, o client.WatchOptions) *stream {
+func watch(t *testing.T, c *client.Client, o client.WatchOptions) *watchStream {
 	t.Helper()
 	ctx, cancel := context.WithCancel(t.Context())
 	next, stop := iter.Pull2(c.Watch(ctx, bucket, o))
 	t.Cleanup(func() { cancel(); stop() })
-	s := &stream{t, next}
-	if first := s.take(); len(first.Events) > 0 || first.Until.IsZero() {
+	s := &watchStream{t, next}
+	if first := s.nextChanges(); len(first.Events) > 0 || first.Until.IsZero() {
 		t.Errorf("first there is %+v", first)
 	}
 	return s
 }
 
-func (s *stream) take() client.Changes {
+func (s *watchStream) nextChanges() client.Changes {
 	s.t.Helper()
 	changes, err, ok := s.next()
 	if err != nil || !ok {
@@ -53,13 +53,13 @@ func (s *stream) take() client.Changes {
 	return changes
 }
 
-// until consumes changes until the stream has passed at, and returns the number of events for each
+// consumeUntil consumes changes until the stream has passed at, and returns the number of events for each
 // "key=value".
-func (s *stream) until(at time.Time) map[string]int {
+func (s *watchStream) consumeUntil(at time.Time) map[string]int {
 	s.t.Helper()
 	values := map[string]int{}
 	for {
-		changes := s.take()
+		changes := s.nextChanges()
 		for _, e := range changes.Events {
 			value, err := e.Value()
 			if err != nil {
@@ -73,8 +73,8 @@ func (s *stream) until(at time.Time) map[string]int {
 	}
 }
 
-// overfill writes far more data than can be buffered between a node and a stalled watcher.
-func overfill(t *testing.T, c *client.Client) {
+// overflowWatchBuffers writes far more data than can be buffered between a node and a stalled watcher.
+func overflowWatchBuffers(t *testing.T, c *client.Client) {
 	t.Helper()
 	value := make([]byte, 100<<10)
 	for i := range 400 {
@@ -90,24 +90,24 @@ func overfill(t *testing.T, c *client.Client) {
 func TestSlowWatcher(t *testing.T) {
 	configure := withArchive(t)
 	synctest.Test(t, func(t *testing.T) {
-		c := archived(t, configure)
+		c := openArchivingClient(t, configure)
 		slow := watch(t, c, client.WatchOptions{})
-		overfill(t, c)
+		overflowWatchBuffers(t, c)
 		time.Sleep(2 * time.Hour)
-		if got := slow.until(time.Now().Add(-time.Minute)); len(got) != 400 {
+		if got := slow.consumeUntil(time.Now().Add(-time.Minute)); len(got) != 400 {
 			t.Errorf("%d of 400 items", len(got))
 		}
 	})
 }
 
-// TestWatcherThatIsTooSlow checks that a consumer that stalls for a day gets ErrWatchTooOld.
-func TestWatcherThatIsTooSlow(t *testing.T) {
+// TestStalledWatchExpires checks that a consumer that stalls for a day gets ErrWatchTooOld.
+func TestStalledWatchExpires(t *testing.T) {
 	long.Test(t)
 	configure := withArchive(t)
 	synctest.Test(t, func(t *testing.T) {
-		c := archived(t, configure)
+		c := openArchivingClient(t, configure)
 		slow := watch(t, c, client.WatchOptions{})
-		overfill(t, c)
+		overflowWatchBuffers(t, c)
 		time.Sleep(25 * time.Hour)
 		for {
 			_, err, ok := slow.next()

@@ -27,7 +27,7 @@ func TestMoreThanOneResponse(t *testing.T) {
 			}
 			n++
 		}
-		if n != stored {
+		if n != numStoredItems {
 			t.Fatalf("%d items", n)
 		}
 	})

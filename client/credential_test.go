@@ -14,10 +14,10 @@ import (
 // issuer is a credential that issues the tokens "1", "2", ... on demand.
 type issuer struct {
 	credential
-	client *Client
-	made   int
-	ttl    time.Duration
-	err    error
+	client      *Client
+	issuedCount int
+	ttl         time.Duration
+	err         error
 }
 
 func newIssuer(t *testing.T, ttl time.Duration) *issuer {
@@ -25,10 +25,10 @@ func newIssuer(t *testing.T, ttl time.Duration) *issuer {
 	i.client.ctx, i.client.stop = context.WithCancel(t.Context())
 	i.fetchToken = func(ctx context.Context, _ *Client) (cachedToken, error) {
 		time.Sleep(100 * time.Millisecond)
-		i.made++
+		i.issuedCount++
 		now := time.Now()
 		return cachedToken{
-			token: secret.New(fmt.Sprint(i.made)), renewAt: now.Add(i.ttl * 3 / 4), expires: now.Add(i.ttl),
+			token: secret.New(fmt.Sprint(i.issuedCount)), renewAt: now.Add(i.ttl * 3 / 4), expires: now.Add(i.ttl),
 		}, i.err
 	}
 	return i
@@ -58,8 +58,8 @@ func TestTokensAreRenewed(t *testing.T) {
 		i.want(t, "renewed", "2")
 		time.Sleep(24 * time.Hour)
 		i.want(t, "an expired one counts no more", "3")
-		if i.currentGeneration() != 3 || i.made != 3 {
-			t.Errorf("%d tokens were made, the last is number %d", i.made, i.currentGeneration())
+		if i.currentGeneration() != 3 || i.issuedCount != 3 {
+			t.Errorf("%d tokens were made, the last is number %d", i.issuedCount, i.currentGeneration())
 		}
 		i.close()
 		i.want(t, "closed", "")
@@ -99,8 +99,8 @@ func TestRejectedTokens(t *testing.T) {
 		for range 10 {
 			i.want(t, "there is none", "")
 		}
-		if i.invalidateTokenForRetry(i.currentGeneration()) || i.made != 3 {
-			t.Errorf("%d tokens were asked for", i.made)
+		if i.invalidateTokenForRetry(i.currentGeneration()) || i.issuedCount != 3 {
+			t.Errorf("%d tokens were asked for", i.issuedCount)
 		}
 		time.Sleep(renewRetryDelay)
 		i.err = nil

@@ -23,33 +23,33 @@ import (
 	"github.com/starling-db/starling/ring"
 )
 
-// ownNode is a fake node that serves only reads. The test controls its replies to
+// directReadNode is a fake node that serves only reads. The test controls its replies to
 // client-coordinated reads.
-type ownNode struct {
+type directReadNode struct {
 	pb.UnimplementedKVServer
 	pb.UnimplementedClusterServer
-	cluster *ownNodes
-	id      ring.NodeID
-	addr    string
-	door    *bufconn.Listener
-	// own, if set, overrides the default reply to a client-coordinated read.
-	own              atomic.Pointer[func(context.Context, *pb.OwnRequest) (*pb.OwnReply, error)]
-	gets, copies     atomic.Int32
-	digests, strange atomic.Int32
+	cluster  *directReadCluster
+	id       ring.NodeID
+	addr     string
+	listener *bufconn.Listener
+	// directReadHandler, if set, overrides the default reply to a client-coordinated read.
+	directReadHandler    atomic.Pointer[func(context.Context, *pb.OwnRequest) (*pb.OwnReply, error)]
+	gets, copies         atomic.Int32
+	digests, misdirected atomic.Int32
 }
 
-// ownNodes is a cluster of three fake nodes, each of which owns every partition.
-type ownNodes struct {
-	nodes []*ownNode
+// directReadCluster is a cluster of three fake nodes, each of which owns every partition.
+type directReadCluster struct {
+	nodes []*directReadNode
 	view  atomic.Pointer[pb.RingResponse]
 }
 
 // The fake nodes return these values to show whether a node or the client coordinated a read.
 const byGet, byClient = "by get", "by client"
 
-func startOwnNodes(t *testing.T) *ownNodes {
+func startDirectReadCluster(t *testing.T) *directReadCluster {
 	t.Helper()
-	c := &ownNodes{}
+	c := &directReadCluster{}
 	var members []ring.Member
 	view := &pb.RingResponse{
 		Buckets: []*pb.Bucket{{
@@ -58,9 +58,9 @@ func startOwnNodes(t *testing.T) *ownNodes {
 		}},
 	}
 	for i := range 3 {
-		n := &ownNode{
+		n := &directReadNode{
 			cluster: c, id: ring.NodeID{byte(i + 1)}, addr: fmt.Sprintf("n%d:1", i+1),
-			door: bufconn.Listen(64 << 10),
+			listener: bufconn.Listen(64 << 10),
 		}
 		c.nodes = append(c.nodes, n)
 		members = append(members, ring.Member{ID: n.id, Zone: "default", Weight: 1})
@@ -73,7 +73,7 @@ func startOwnNodes(t *testing.T) *ownNodes {
 		pb.RegisterKVServer(server, n)
 		pb.RegisterClusterServer(server, n)
 		var serving sync.WaitGroup
-		serving.Go(func() { _ = server.Serve(n.door) }) // it ends with Stop
+		serving.Go(func() { _ = server.Serve(n.listener) }) // it ends with Stop
 		t.Cleanup(func() { server.Stop(); serving.Wait() })
 	}
 	layout, err := ring.Plan(ring.PlanInput{Members: members, Partitions: 16, Replicas: 3, Version: 1})
@@ -86,12 +86,12 @@ func startOwnNodes(t *testing.T) *ownNodes {
 }
 
 // open opens a client that has a session with each node.
-func (c *ownNodes) open(t *testing.T, opts ...client.Option) *client.Client {
+func (c *directReadCluster) open(t *testing.T, opts ...client.Option) *client.Client {
 	t.Helper()
 	dial := func(ctx context.Context, addr string) (net.Conn, error) {
 		for _, n := range c.nodes {
 			if n.addr == addr {
-				return n.door.DialContext(ctx)
+				return n.listener.DialContext(ctx)
 			}
 		}
 		return nil, errors.New("no such node")
@@ -107,11 +107,11 @@ func (c *ownNodes) open(t *testing.T, opts ...client.Option) *client.Client {
 			t.Fatalf("the first gets open sessions: one came %s", got)
 		}
 	}
-	c.forget()
+	c.resetCounts()
 	return cl
 }
 
-func (c *ownNodes) forget() {
+func (c *directReadCluster) resetCounts() {
 	for _, n := range c.nodes {
 		n.gets.Store(0)
 		n.copies.Store(0)
@@ -119,22 +119,22 @@ func (c *ownNodes) forget() {
 	}
 }
 
-// asked returns the number of get, copy and digest requests across all nodes.
-func (c *ownNodes) asked(t *testing.T) (gets, copies, digests int32) {
+// requestCounts returns the number of get, copy and digest requests across all nodes.
+func (c *directReadCluster) requestCounts(t *testing.T) (gets, copies, digests int32) {
 	t.Helper()
 	for _, n := range c.nodes {
 		gets, copies, digests = gets+n.gets.Load(), copies+n.copies.Load(), digests+n.digests.Load()
-		if n.strange.Load() > 0 {
+		if n.misdirected.Load() > 0 {
 			t.Errorf("%s got a request that was meant for another node, or planned by another ring", n.addr)
 		}
 	}
 	return gets, copies, digests
 }
 
-// say sets the handler for client-coordinated reads on the given nodes.
-func (c *ownNodes) say(answer func(context.Context, *pb.OwnRequest) (*pb.OwnReply, error), nodes ...int) {
+// setHandler sets the handler for client-coordinated reads on the given nodes.
+func (c *directReadCluster) setHandler(answer func(context.Context, *pb.OwnRequest) (*pb.OwnReply, error), nodes ...int) {
 	for _, i := range nodes {
-		c.nodes[i].own.Store(&answer)
+		c.nodes[i].directReadHandler.Store(&answer)
 	}
 }
 
@@ -147,50 +147,50 @@ func value(t *testing.T, c *client.Client, opts ...client.CallOption) string {
 	return string(got.Versions[0].Value)
 }
 
-func (n *ownNode) Ring(context.Context, *pb.RingRequest) (*pb.RingResponse, error) {
+func (n *directReadNode) Ring(context.Context, *pb.RingRequest) (*pb.RingResponse, error) {
 	return n.cluster.view.Load(), nil
 }
 
-func (n *ownNode) Get(context.Context, *pb.GetRequest) (*pb.GetResponse, error) {
+func (n *directReadNode) Get(context.Context, *pb.GetRequest) (*pb.GetResponse, error) {
 	n.gets.Add(1)
-	return holding(byGet, 0), nil
+	return getResponseWith(byGet, 0), nil
 }
 
-func holding(value string, expires int64) *pb.GetResponse {
+func getResponseWith(value string, expires int64) *pb.GetResponse {
 	return &pb.GetResponse{
 		Versions: []*pb.Version{{Dot: &pb.Dot{Actor: 1, Hlc: 1}, Value: []byte(value), ExpiresAtMs: expires}},
 		Answered: 2,
 	}
 }
 
-// copyOf returns the reply of a replica with the given digest, clock reading and expiration time.
-func copyOf(r *pb.OwnRequest, digest byte, millis, expires int64) *pb.OwnReply {
+// directReadReply returns the reply of a replica with the given digest, clock reading and expiration time.
+func directReadReply(r *pb.OwnRequest, digest byte, millis, expires int64) *pb.OwnReply {
 	reply := &pb.OwnReply{Digest: make([]byte, 16), Hlc: uint64(causal.HLC(millis << 16))}
 	reply.Digest[0] = digest
 	if !r.GetDigestOnly() {
-		reply.Item = holding(byClient, expires)
+		reply.Item = getResponseWith(byClient, expires)
 	}
 	return reply
 }
 
-func (n *ownNode) answer(ctx context.Context, r *pb.OwnRequest) (*pb.OwnReply, error) {
+func (n *directReadNode) answer(ctx context.Context, r *pb.OwnRequest) (*pb.OwnReply, error) {
 	if string(r.GetNodeId()) != string(n.id[:]) || r.GetBucketId() != 7 || r.GetColumn() != 3 ||
 		r.GetBucket() != bucket {
-		n.strange.Add(1)
+		n.misdirected.Add(1)
 	}
 	if r.GetDigestOnly() {
 		n.digests.Add(1)
 	} else {
 		n.copies.Add(1)
 	}
-	if own := n.own.Load(); own != nil {
+	if own := n.directReadHandler.Load(); own != nil {
 		return (*own)(ctx, r)
 	}
-	return copyOf(r, 1, 1000, 0), nil
+	return directReadReply(r, 1, 1000, 0), nil
 }
 
 // Session serves calls concurrently and sends each reply as soon as it is ready.
-func (n *ownNode) Session(st grpc.BidiStreamingServer[pb.SessionRequests, pb.SessionReplies]) error {
+func (n *directReadNode) Session(st grpc.BidiStreamingServer[pb.SessionRequests, pb.SessionReplies]) error {
 	var sending sync.Mutex
 	var calls sync.WaitGroup
 	defer calls.Wait()
@@ -220,27 +220,27 @@ func (n *ownNode) Session(st grpc.BidiStreamingServer[pb.SessionRequests, pb.Ses
 	}
 }
 
-// refusing rejects a client-coordinated read and directs the client to use Get instead.
-func refusing(context.Context, *pb.OwnRequest) (*pb.OwnReply, error) {
+// rejectDirectRead rejects a client-coordinated read and directs the client to use Get instead.
+func rejectDirectRead(context.Context, *pb.OwnRequest) (*pb.OwnReply, error) {
 	st, err := status.New(codes.Unavailable, "the owners are others").WithDetails(&errdetails.ErrorInfo{
 		Domain: "starling", Reason: "NOT_READY", Metadata: map[string]string{"ask_again_by": "Get"},
 	})
 	return nil, errors.Join(err, st.Err())
 }
 
-// hanging blocks until the call is canceled.
-func hanging(ctx context.Context, _ *pb.OwnRequest) (*pb.OwnReply, error) {
+// hangDirectRead blocks until the call is canceled.
+func hangDirectRead(ctx context.Context, _ *pb.OwnRequest) (*pb.OwnReply, error) {
 	<-ctx.Done()
 	return nil, ctx.Err()
 }
 
-// slowly returns a handler that replies after d.
-func slowly(d time.Duration) func(context.Context, *pb.OwnRequest) (*pb.OwnReply, error) {
+// delayedDirectRead returns a handler that replies after d.
+func delayedDirectRead(d time.Duration) func(context.Context, *pb.OwnRequest) (*pb.OwnReply, error) {
 	return func(ctx context.Context, r *pb.OwnRequest) (*pb.OwnReply, error) {
 		select {
 		case <-time.After(d):
 		case <-ctx.Done():
 		}
-		return copyOf(r, 1, 1000, 0), nil
+		return directReadReply(r, 1, 1000, 0), nil
 	}
 }

@@ -23,7 +23,7 @@ import (
 // and digests from the rest.
 func TestClientComparesCopies(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		nodes := startOwnNodes(t)
+		nodes := startDirectReadCluster(t)
 		c := nodes.open(t)
 		for _, test := range []struct {
 			name          string
@@ -41,9 +41,9 @@ func TestClientComparesCopies(t *testing.T) {
 			{"explain", []client.CallOption{client.WithExplain()}, byGet, 1, 0},
 		} {
 			for range 3 { // once per owner that could serve the full copy
-				nodes.forget()
+				nodes.resetCounts()
 				got := value(t, c, test.opts...)
-				gets, copies, digests := nodes.asked(t)
+				gets, copies, digests := nodes.requestCounts(t)
 				if got != test.want || gets != test.gets || copies != 1-test.gets || digests != test.digests {
 					t.Errorf("%s: %s with %d gets, %d copies and %d digests", test.name, got, gets, copies, digests)
 				}
@@ -59,14 +59,14 @@ func TestClientComparesCopies(t *testing.T) {
 func TestDirectReadFallsBackToCoordinator(t *testing.T) {
 	for name, answer := range map[string]func(context.Context, *pb.OwnRequest) (*pb.OwnReply, error){
 		"another digest": func(_ context.Context, r *pb.OwnRequest) (*pb.OwnReply, error) {
-			return copyOf(r, 2, 1000, 0), nil
+			return directReadReply(r, 2, 1000, 0), nil
 		},
-		"a refusal":     refusing,
-		"no answer":     hanging,
-		"a late answer": slowly(5 * time.Second),
+		"a refusal":     rejectDirectRead,
+		"no answer":     hangDirectRead,
+		"a late answer": delayedDirectRead(5 * time.Second),
 		"nothing":       func(context.Context, *pb.OwnRequest) (*pb.OwnReply, error) { return nil, nil },
 		"a short digest": func(_ context.Context, r *pb.OwnRequest) (*pb.OwnReply, error) {
-			reply := copyOf(r, 1, 1000, 0)
+			reply := directReadReply(r, 1, 1000, 0)
 			reply.Digest = reply.Digest[:8]
 			return reply, nil
 		},
@@ -76,9 +76,9 @@ func TestDirectReadFallsBackToCoordinator(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
-				nodes := startOwnNodes(t)
+				nodes := startDirectReadCluster(t)
 				c := nodes.open(t)
-				nodes.say(answer, 0)
+				nodes.setHandler(answer, 0)
 				begun := time.Now()
 				for range 3 {
 					if got := value(t, c, client.R(client.All)); got != byGet {
@@ -88,7 +88,7 @@ func TestDirectReadFallsBackToCoordinator(t *testing.T) {
 				if took := time.Since(begun); took > time.Second {
 					t.Errorf("three reads took %v", took)
 				}
-				nodes.asked(t)
+				nodes.requestCounts(t)
 			})
 		})
 	}
@@ -98,15 +98,15 @@ func TestDirectReadFallsBackToCoordinator(t *testing.T) {
 // coordinator, which uses the latest clock.
 func TestClientComparesClocks(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		nodes := startOwnNodes(t)
+		nodes := startDirectReadCluster(t)
 		c := nodes.open(t)
 		say := func(ahead int64) {
 			for i := range int64(3) {
-				nodes.say(func(_ context.Context, r *pb.OwnRequest) (*pb.OwnReply, error) {
+				nodes.setHandler(func(_ context.Context, r *pb.OwnRequest) (*pb.OwnReply, error) {
 					if r.GetDigestOnly() {
-						return copyOf(r, 1, 1000+ahead, 2000), nil
+						return directReadReply(r, 1, 1000+ahead, 2000), nil
 					}
-					return copyOf(r, 1, 1000, 2000), nil
+					return directReadReply(r, 1, 1000, 2000), nil
 				}, int(i))
 			}
 		}
@@ -122,7 +122,7 @@ func TestClientComparesClocks(t *testing.T) {
 // During a rebalance a read needs a quorum in both layouts, so a node must coordinate it.
 func TestNoDirectReadsDuringRebalance(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		nodes := startOwnNodes(t)
+		nodes := startDirectReadCluster(t)
 		c := nodes.open(t, client.RefreshEvery(time.Second))
 		if got := value(t, c); got != byClient {
 			t.Fatalf("before the move a read comes %s", got)
@@ -155,7 +155,7 @@ func TestNoDirectReadsDuringRebalance(t *testing.T) {
 // owner for the digest.
 func TestCopiesComeFromOneOwner(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		nodes := startOwnNodes(t)
+		nodes := startDirectReadCluster(t)
 		c := nodes.open(t)
 		for range 10 {
 			if got := value(t, c); got != byClient {
@@ -170,7 +170,7 @@ func TestCopiesComeFromOneOwner(t *testing.T) {
 		if !slices.Equal(asked, [][2]int32{{}, {0, 10}, {10, 0}}) {
 			t.Errorf("the owners were asked for so many copies and digests: %v", asked)
 		}
-		nodes.forget()
+		nodes.resetCounts()
 		for range 9 {
 			value(t, c, client.R(client.One))
 		}
@@ -184,7 +184,7 @@ func TestCopiesComeFromOneOwner(t *testing.T) {
 
 // The client temporarily avoids an owner that rejects or does not support client-coordinated reads,
 // and uses the other owners instead.
-func TestClientAsksOthersForCopies(t *testing.T) {
+func TestDirectReadAvoidsRejectingOwner(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		unknown := func(context.Context, *pb.OwnRequest) (*pb.OwnReply, error) {
 			return nil, memcluster.Fault(codes.InvalidArgument, pb.Reason_REASON_INVALID_ARGUMENT, "unknown")
@@ -192,12 +192,12 @@ func TestClientAsksOthersForCopies(t *testing.T) {
 		for _, test := range []struct {
 			answer func(context.Context, *pb.OwnRequest) (*pb.OwnReply, error)
 			rests  time.Duration
-		}{{refusing, time.Second}, {unknown, time.Minute}} {
-			nodes := startOwnNodes(t)
+		}{{rejectDirectRead, time.Second}, {unknown, time.Minute}} {
+			nodes := startDirectReadCluster(t)
 			c := nodes.open(t)
 			value(t, c)
-			sends := slices.IndexFunc(nodes.nodes, func(n *ownNode) bool { return n.copies.Load() > 0 })
-			nodes.say(test.answer, sends)
+			sends := slices.IndexFunc(nodes.nodes, func(n *directReadNode) bool { return n.copies.Load() > 0 })
+			nodes.setHandler(test.answer, sends)
 			compared := func(reads int) (n int) {
 				for range reads {
 					if value(t, c) == byClient {
@@ -207,7 +207,7 @@ func TestClientAsksOthersForCopies(t *testing.T) {
 				return n
 			}
 			compared(3)
-			nodes.forget()
+			nodes.resetCounts()
 			if n := compared(6); n != 6 {
 				t.Errorf("%d of 6 reads are compared by the other two owners", n)
 			}
@@ -224,17 +224,17 @@ func TestClientAsksOthersForCopies(t *testing.T) {
 }
 
 // Reads of an item move away from an overloaded owner.
-func TestCopiesComeFromOthersThanTheBusyOwner(t *testing.T) {
+func TestDirectReadAvoidsOverloadedOwner(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		nodes := startOwnNodes(t)
+		nodes := startDirectReadCluster(t)
 		c := nodes.open(t)
 		value(t, c)
-		sends := nodes.nodes[slices.IndexFunc(nodes.nodes, func(n *ownNode) bool { return n.copies.Load() > 0 })]
+		sends := nodes.nodes[slices.IndexFunc(nodes.nodes, func(n *directReadNode) bool { return n.copies.Load() > 0 })]
 		busy := func(context.Context, *pb.OwnRequest) (*pb.OwnReply, error) {
 			return nil, memcluster.Fault(codes.ResourceExhausted, pb.Reason_REASON_OVERLOADED, "too many")
 		}
-		sends.own.Store(&busy)
-		nodes.forget()
+		sends.directReadHandler.Store(&busy)
+		nodes.resetCounts()
 		for range 9 {
 			value(t, c)
 		}
@@ -251,15 +251,15 @@ func TestCopiesComeFromOthersThanTheBusyOwner(t *testing.T) {
 // canceled call reports only the cancellation.
 func TestDirectReadErrors(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		nodes := startOwnNodes(t)
+		nodes := startDirectReadCluster(t)
 		c := nodes.open(t)
-		nodes.say(func(context.Context, *pb.OwnRequest) (*pb.OwnReply, error) {
+		nodes.setHandler(func(context.Context, *pb.OwnRequest) (*pb.OwnReply, error) {
 			return nil, memcluster.Fault(codes.PermissionDenied, pb.Reason_REASON_FORBIDDEN, "no right")
 		}, 0, 1, 2)
 		if got := value(t, c); got != byGet {
 			t.Errorf("without the right to read copies a read comes %s", got)
 		}
-		nodes.say(hanging, 0, 1, 2)
+		nodes.setHandler(hangDirectRead, 0, 1, 2)
 		ctx, cancel := context.WithCancel(t.Context())
 		time.AfterFunc(time.Millisecond, cancel)
 		if _, err := c.Get(ctx, bucket, client.NewKey("k", "")); !errors.Is(err, context.Canceled) ||
@@ -273,20 +273,20 @@ func TestDirectReadErrors(t *testing.T) {
 // fallbacks would cost more than direct reads save.
 func TestDirectReadBreakerOpens(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		nodes := startOwnNodes(t)
+		nodes := startDirectReadCluster(t)
 		c := nodes.open(t)
 		for i := range 3 {
-			nodes.say(func(_ context.Context, r *pb.OwnRequest) (*pb.OwnReply, error) {
-				return copyOf(r, byte(i+1), 1000, 0), nil
+			nodes.setHandler(func(_ context.Context, r *pb.OwnRequest) (*pb.OwnReply, error) {
+				return directReadReply(r, byte(i+1), 1000, 0), nil
 			}, i)
 		}
 		for range 500 {
 			value(t, c)
 		}
-		if _, copies, _ := nodes.asked(t); copies < 200 || copies > 300 {
+		if _, copies, _ := nodes.requestCounts(t); copies < 200 || copies > 300 {
 			t.Errorf("of 500 reads, all of which differ, %d were compared", copies)
 		}
-		nodes.say(slowly(0), 0, 1, 2)
+		nodes.setHandler(delayedDirectRead(0), 0, 1, 2)
 		time.Sleep(time.Second)
 		if got := value(t, c); got != byClient {
 			t.Errorf("a second later a read comes %s", got)

@@ -14,7 +14,7 @@ func TestWaitersShareHeartbeats(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		cluster := start(t, 1)
 		c := open(t, cluster)
-		line, ctx := linear(t, c), within(t)
+		line, ctx := createLinearizableBucket(t, c), timeoutContext(t)
 		var waiters sync.WaitGroup
 		for range 50 {
 			// Each wait blocks until ctx is done.
@@ -34,7 +34,7 @@ func TestWaitChangeOnASlowNode(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		cluster := start(t, 1)
 		c := open(t, cluster)
-		line, key := linear(t, c), client.NewKey("k", "")
+		line, key := createLinearizableBucket(t, c), client.NewKey("k", "")
 		w, err := c.Put(t.Context(), line, key, []byte("v"), client.IfAbsent())
 		if err != nil {
 			t.Fatal(err)
@@ -46,7 +46,7 @@ func TestWaitChangeOnASlowNode(t *testing.T) {
 			}
 			return nil
 		})
-		if v, err := c.WaitChange(within(t), line, key, client.Dot{}); err != nil || v == nil || v.Dot != w.Dot {
+		if v, err := c.WaitChange(timeoutContext(t), line, key, client.Dot{}); err != nil || v == nil || v.Dot != w.Dot {
 			t.Errorf("got %+v, %v", v, err)
 		}
 	})

@@ -21,8 +21,8 @@ type hedgeRig struct {
 	*Client
 	nodes map[string]func(ctx context.Context) (string, error)
 
-	mu    sync.Mutex
-	asked []string // addresses contacted, in order
+	mu        sync.Mutex
+	contacted []string // addresses contacted, in order
 }
 
 // newHedgeRig returns a client with a full hedge budget and a read latency estimate of 5 ms.
@@ -52,7 +52,7 @@ func (r *hedgeRig) call(t *testing.T, op call) (string, error) {
 	return invoke(t.Context(), r.Client, op, func(ctx context.Context, e *endpoint,
 		_ ...grpc.CallOption) (string, error) {
 		r.mu.Lock()
-		r.asked = append(r.asked, e.addr)
+		r.contacted = append(r.contacted, e.addr)
 		r.mu.Unlock()
 		if f := r.nodes[e.addr]; f != nil {
 			return f(ctx)
@@ -66,8 +66,8 @@ var hedgedGet = call{
 	target: routeTarget{seedsFirst: true},
 }
 
-// after returns a handler that replies after d, unless the call is canceled first.
-func after(d time.Duration, reply string, err error) func(context.Context) (string, error) {
+// replyAfter returns a handler that replies after d, unless the call is canceled first.
+func replyAfter(d time.Duration, reply string, err error) func(context.Context) (string, error) {
 	return func(ctx context.Context) (string, error) {
 		select {
 		case <-time.After(d):
@@ -78,8 +78,8 @@ func after(d time.Duration, reply string, err error) func(context.Context) (stri
 	}
 }
 
-// gone is the error from an unreachable node.
-var gone = status.Error(codes.Unavailable, "gone")
+// errNodeUnreachable is the error from an unreachable node.
+var errNodeUnreachable = status.Error(codes.Unavailable, "gone")
 
 func TestHedge(t *testing.T) {
 	const ms = time.Millisecond
@@ -90,28 +90,28 @@ func TestHedge(t *testing.T) {
 		asked []string
 		took  time.Duration
 	}{
-		{"quick enough", map[string]func(context.Context) (string, error){"a": after(9*ms, "of a", nil)}, "of a",
+		{"quick enough", map[string]func(context.Context) (string, error){"a": replyAfter(9*ms, "of a", nil)}, "of a",
 			[]string{"a"}, 9 * ms},
 		{"the second wins", map[string]func(context.Context) (string, error){
-			"a": after(90*ms, "of a", nil), "b": after(3*ms, "of b", nil),
+			"a": replyAfter(90*ms, "of a", nil), "b": replyAfter(3*ms, "of b", nil),
 		}, "of b", []string{"a", "b"}, 13 * ms},
 		{"the first wins", map[string]func(context.Context) (string, error){
-			"a": after(12*ms, "of a", nil), "b": after(50*ms, "of b", nil),
+			"a": replyAfter(12*ms, "of a", nil), "b": replyAfter(50*ms, "of b", nil),
 		}, "of a", []string{"a", "b"}, 12 * ms},
 		{"one hedge, not two", map[string]func(context.Context) (string, error){
-			"a": after(90*ms, "of a", nil), "b": after(60*ms, "of b", nil),
+			"a": replyAfter(90*ms, "of a", nil), "b": replyAfter(60*ms, "of b", nil),
 		}, "of b", []string{"a", "b"}, 70 * ms},
 		{"the first fails at once", map[string]func(context.Context) (string, error){
-			"a": after(0, "", gone),
+			"a": replyAfter(0, "", errNodeUnreachable),
 		}, "of b", []string{"a", "b"}, 0},
 		{"the first fails, the second is on its way", map[string]func(context.Context) (string, error){
-			"a": after(20*ms, "", gone), "b": after(30*ms, "of b", nil),
+			"a": replyAfter(20*ms, "", errNodeUnreachable), "b": replyAfter(30*ms, "of b", nil),
 		}, "of b", []string{"a", "b"}, 40 * ms},
 		{"the second fails", map[string]func(context.Context) (string, error){
-			"a": after(30*ms, "of a", nil), "b": after(5*ms, "", gone),
+			"a": replyAfter(30*ms, "of a", nil), "b": replyAfter(5*ms, "", errNodeUnreachable),
 		}, "of a", []string{"a", "b"}, 30 * ms},
 		{"both fail, and the third is asked", map[string]func(context.Context) (string, error){
-			"a": after(30*ms, "", gone), "b": after(5*ms, "", gone),
+			"a": replyAfter(30*ms, "", errNodeUnreachable), "b": replyAfter(5*ms, "", errNodeUnreachable),
 		}, "of c", []string{"a", "b", "c"}, 30 * ms},
 	} {
 		t.Run(test.name, func(t *testing.T) {
@@ -120,8 +120,8 @@ func TestHedge(t *testing.T) {
 				r.nodes = test.nodes
 				begun := time.Now()
 				reply, err := r.call(t, hedgedGet)
-				if err != nil || reply != test.reply || !slices.Equal(r.asked, test.asked) {
-					t.Errorf("%q, %v from %v, want %q from %v", reply, err, r.asked, test.reply, test.asked)
+				if err != nil || reply != test.reply || !slices.Equal(r.contacted, test.asked) {
+					t.Errorf("%q, %v from %v, want %q from %v", reply, err, r.contacted, test.reply, test.asked)
 				}
 				if took := time.Since(begun); took != test.took {
 					t.Errorf("after %v, want %v", took, test.took)
@@ -132,7 +132,7 @@ func TestHedge(t *testing.T) {
 }
 
 // The first attempt can still win after a hedge is sent. The losing attempt is canceled.
-func TestHedgeEndsTheLoser(t *testing.T) {
+func TestHedgeCancelsLoser(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r := newHedgeRig(t)
 		ended := false
@@ -145,7 +145,7 @@ func TestHedgeEndsTheLoser(t *testing.T) {
 			t.Fatalf("%q, %v, ended %t", reply, err, ended)
 		}
 		r.nodes["b"] = r.nodes["a"]
-		r.nodes["a"], ended = after(20*time.Millisecond, "of a", nil), false
+		r.nodes["a"], ended = replyAfter(20*time.Millisecond, "of a", nil), false
 		if reply, err := r.call(t, hedgedGet); reply != "of a" || err != nil || !ended {
 			t.Fatalf("%q, %v, ended %t", reply, err, ended)
 		}
@@ -153,11 +153,11 @@ func TestHedgeEndsTheLoser(t *testing.T) {
 }
 
 // If the hedge also fails, the error counts both attempts.
-func TestHedgeCountsAsATry(t *testing.T) {
+func TestHedgeCountsAsAttempt(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r := newHedgeRig(t)
 		r.opts.maxTries = 1
-		r.nodes["a"], r.nodes["b"] = after(20*time.Millisecond, "", gone), after(5*time.Millisecond,
+		r.nodes["a"], r.nodes["b"] = replyAfter(20*time.Millisecond, "", errNodeUnreachable), replyAfter(5*time.Millisecond,
 			"", errors.New("other"))
 		_, err := r.call(t, hedgedGet)
 		var e *Error
@@ -172,11 +172,11 @@ func TestHedgeBudget(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r := newHedgeRig(t)
 		count := func(op call, n int) (second int) {
-			r.asked = nil
+			r.contacted = nil
 			for range n {
 				// Model an occasional slow reply, which does not get a node ejected.
-				r.nodes["a"] = after(40*time.Millisecond, "of a", nil)
-				r.nodes["b"] = after(time.Millisecond, "of b", nil)
+				r.nodes["a"] = replyAfter(40*time.Millisecond, "of a", nil)
+				r.nodes["b"] = replyAfter(time.Millisecond, "of b", nil)
 				if _, err := r.call(t, op); err != nil {
 					t.Fatal(err)
 				}
@@ -188,7 +188,7 @@ func TestHedgeBudget(t *testing.T) {
 					e.mu.Unlock()
 				}
 			}
-			for _, addr := range r.asked {
+			for _, addr := range r.contacted {
 				if addr != "a" {
 					second++
 				}
@@ -224,7 +224,7 @@ func TestHedgeBudget(t *testing.T) {
 func TestHedgeNeedsAnotherNode(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r := newHedgeRig(t)
-		r.nodes["a"] = after(40*time.Millisecond, "of a", nil)
+		r.nodes["a"] = replyAfter(40*time.Millisecond, "of a", nil)
 		b, err := r.pool.getOrCreate("b")
 		if err != nil {
 			t.Fatal(err)
@@ -236,14 +236,14 @@ func TestHedgeNeedsAnotherNode(t *testing.T) {
 		for _, e := range []*endpoint{b, c} {
 			e.markFailed(time.Now())
 		}
-		if reply, err := r.call(t, hedgedGet); reply != "of a" || err != nil || len(r.asked) != 1 {
-			t.Fatalf("%q, %v from %v", reply, err, r.asked)
+		if reply, err := r.call(t, hedgedGet); reply != "of a" || err != nil || len(r.contacted) != 1 {
+			t.Fatalf("%q, %v from %v", reply, err, r.contacted)
 		}
 		alone := newHedgeRig(t)
 		alone.discovery.seeds = alone.discovery.seeds[:1]
 		alone.nodes["a"] = r.nodes["a"]
-		if reply, err := alone.call(t, hedgedGet); reply != "of a" || err != nil || len(alone.asked) != 1 {
-			t.Fatalf("%q, %v from %v", reply, err, alone.asked)
+		if reply, err := alone.call(t, hedgedGet); reply != "of a" || err != nil || len(alone.contacted) != 1 {
+			t.Fatalf("%q, %v from %v", reply, err, alone.contacted)
 		}
 	})
 }

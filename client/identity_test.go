@@ -166,7 +166,7 @@ func TestClientWithOnlyForeignNodes(t *testing.T) {
 		_, getErr := c.Get(t.Context(), bucket, key)
 		_, scanErr := countItems(t.Context(), c)
 		errs := map[string]error{"put": putErr, "get": getErr, "scan": scanErr, "drop": c.DropBucket(t.Context(), "b")}
-		for _, errs["watch"] = range c.Watch(within(t), bucket, client.WatchOptions{}) {
+		for _, errs["watch"] = range c.Watch(timeoutContext(t), bucket, client.WatchOptions{}) {
 			break
 		}
 		for op, err := range errs {
@@ -223,7 +223,7 @@ func TestNodeRejectsCallsForAnotherCluster(t *testing.T) {
 			"abab":                                  codes.InvalidArgument,
 			"shop":                                  codes.InvalidArgument,
 		} {
-			ctx := within(t)
+			ctx := timeoutContext(t)
 			if id != "" {
 				ctx = metadata.AppendToOutgoingContext(ctx, "starling-cluster-id", id)
 			}

@@ -25,7 +25,7 @@ func buildIndex(t *testing.T, x client.Indexes, name string, fields ...client.In
 	t.Helper()
 	_, err := x.Create(t.Context(), name, fields)
 	noError(t, err)
-	noError(t, x.Wait(within(t), name, nil))
+	noError(t, x.Wait(timeoutContext(t), name, nil))
 }
 
 // queryIndex returns all matches, in pages of r.Limit items.

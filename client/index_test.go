@@ -137,7 +137,7 @@ func TestIndexBuildResumesAfterRestart(t *testing.T) {
 		cluster.Nodes[0].Stop()
 		c = open(t, memcluster.StartWithOptions(t, onDisk, "default"))
 		x := c.Indexes(bucket)
-		noError(t, x.Wait(within(t), "n", nil))
+		noError(t, x.Wait(timeoutContext(t), "n", nil))
 		synctest.Wait()
 		wantBuilding(t, c, false)
 		wantMatches(t, x, "0=-1", "-1")

@@ -7,8 +7,8 @@ import (
 	"testing"
 )
 
-// saved holds the client types that an application may persist or send to another process.
-type saved struct {
+// persistedValues holds the client types that an application may persist or send to another process.
+type persistedValues struct {
 	Context   Context
 	RequestID RequestID
 	Level     Level
@@ -18,7 +18,7 @@ type saved struct {
 // still decode.
 func TestJSON(t *testing.T) {
 	id := RequestID{1, 2, 3, 4, 5, 6, 0x70, 8, 0x80}
-	want := saved{ContextFromBytes([]byte("\x01seen\xff")), id, LocalQuorum}
+	want := persistedValues{ContextFromBytes([]byte("\x01seen\xff")), id, LocalQuorum}
 	text, err := json.Marshal(want)
 	if err != nil {
 		t.Fatal(err)
@@ -27,7 +27,7 @@ func TestJSON(t *testing.T) {
 	if string(text) != now {
 		t.Errorf("%s", text)
 	}
-	for from, want := range map[string]saved{
+	for from, want := range map[string]persistedValues{
 		now: want,
 		`{"Context":"","RequestID":"","Level":"default"}`: {},
 		`{"Level":"5"}`: {Level: Replicas(5)},
@@ -36,14 +36,14 @@ func TestJSON(t *testing.T) {
 			RequestID: id, Level: LocalQuorum,
 		},
 	} {
-		var got saved
+		var got persistedValues
 		if err := json.Unmarshal([]byte(from), &got); err != nil || !reflect.DeepEqual(got, want) {
 			t.Errorf("%s: %+v, %v", from, got, err)
 		}
 	}
 	for _, from := range []string{`{"Context":"*"}`, `{"Context":5}`, `{"RequestID":"x"}`, `{"RequestID":"0102"}`,
 		`{"Level":"most"}`, `{"Level":{}}`} {
-		if err := json.Unmarshal([]byte(from), &saved{}); err == nil {
+		if err := json.Unmarshal([]byte(from), &persistedValues{}); err == nil {
 			t.Errorf("%s is taken", from)
 		}
 	}
@@ -51,7 +51,7 @@ func TestJSON(t *testing.T) {
 
 // An Error with only Reason set, as an application's test might build, matches the right sentinel
 // errors.
-func TestErrorsMadeByHand(t *testing.T) {
+func TestErrorLiteralMatchesSentinels(t *testing.T) {
 	var err error = &Error{Reason: "QUORUM_UNAVAILABLE"}
 	if !errors.Is(err, ErrQuorum) || !errors.Is(err, ErrUnavailable) || errors.Is(err, ErrOutcomeUnknown) {
 		t.Errorf("%v matches the wrong errors", err)

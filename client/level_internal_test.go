@@ -2,9 +2,9 @@ package client
 
 import "testing"
 
-// TestCountsAreNotCutOff checks that a replica count of 2^32 + 1 saturates instead of wrapping to
+// TestReplicaCountsSaturate checks that a replica count of 2^32 + 1 saturates instead of wrapping to
 // 1.
-func TestCountsAreNotCutOff(t *testing.T) {
+func TestReplicaCountsSaturate(t *testing.T) {
 	const many = 1<<32 + 1
 	change := RingChange{N: many, Datacenters: Datacenters{"eu": many}}.proto()
 	for what, got := range map[string]uint32{

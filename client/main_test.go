@@ -13,12 +13,12 @@ import (
 	"github.com/starling-db/starling/test/memcluster"
 )
 
-func TestMain(m *testing.M) { goleak.VerifyTestMain(tests{m}) }
+func TestMain(m *testing.M) { goleak.VerifyTestMain(mainWithCleanup{m}) }
 
-// tests wraps testing.M to stop the examples' shared cluster before goleak checks for leaks.
-type tests struct{ *testing.M }
+// mainWithCleanup wraps testing.M to stop the examples' shared cluster before goleak checks for leaks.
+type mainWithCleanup struct{ *testing.M }
 
-func (t tests) Run() int {
+func (t mainWithCleanup) Run() int {
 	code := t.M.Run()
 	if err := examplesEnd(); err != nil {
 		fmt.Fprintln(os.Stderr, "the cluster of the examples:", err)
@@ -82,8 +82,8 @@ func answersAfter(d time.Duration) memcluster.Intercept {
 	}
 }
 
-// within returns a context that times out after 10 seconds.
-func within(t *testing.T) context.Context {
+// timeoutContext returns a context that times out after 10 seconds.
+func timeoutContext(t *testing.T) context.Context {
 	t.Helper()
 	ctx, cancel := context.WithTimeout(t.Context(), 10*time.Second)
 	t.Cleanup(cancel)

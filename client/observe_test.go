@@ -14,24 +14,24 @@ import (
 	"google.golang.org/grpc/codes"
 )
 
-// record logs Tracer callbacks, one line per event.
-type record struct {
+// traceRecorder logs Tracer callbacks, one line per event.
+type traceRecorder struct {
 	mu    sync.Mutex
 	lines []string
 }
 
-type recorded struct{}
+type tracedOpKey struct{}
 
-func (r *record) add(ctx context.Context, format string, args ...any) {
+func (r *traceRecorder) add(ctx context.Context, format string, args ...any) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	r.lines = append(r.lines, fmt.Sprint(ctx.Value(recorded{}), ": ", fmt.Sprintf(format, args...)))
+	r.lines = append(r.lines, fmt.Sprint(ctx.Value(tracedOpKey{}), ": ", fmt.Sprintf(format, args...)))
 }
 
-func (r *record) tracer() Tracer {
+func (r *traceRecorder) tracer() Tracer {
 	return Tracer{
 		Begin: func(ctx context.Context, c TracedCall) context.Context {
-			ctx = context.WithValue(ctx, recorded{}, c.Op)
+			ctx = context.WithValue(ctx, tracedOpKey{}, c.Op)
 			r.add(ctx, "begins")
 			return ctx
 		},
@@ -56,19 +56,19 @@ func TestHedgesAreObserved(t *testing.T) {
 		attempts                   []string
 		retries, hedges, hedgesWon uint64
 	}{
-		{"quick enough", nodes{"a": after(9*ms, "", nil)}, []string{"a 9ms hedge=false OK"}, 0, 0, 0},
-		{"the second wins", nodes{"a": after(90*ms, "", nil), "b": after(3*ms, "", nil)},
+		{"quick enough", nodes{"a": replyAfter(9*ms, "", nil)}, []string{"a 9ms hedge=false OK"}, 0, 0, 0},
+		{"the second wins", nodes{"a": replyAfter(90*ms, "", nil), "b": replyAfter(3*ms, "", nil)},
 			[]string{"a 13ms hedge=false Canceled", "b 3ms hedge=true OK"}, 0, 1, 1},
-		{"the first wins", nodes{"a": after(12*ms, "", nil), "b": after(50*ms, "", nil)},
+		{"the first wins", nodes{"a": replyAfter(12*ms, "", nil), "b": replyAfter(50*ms, "", nil)},
 			[]string{"a 12ms hedge=false OK", "b 2ms hedge=true Canceled"}, 0, 1, 0},
-		{"the first fails at once", nodes{"a": after(0, "", gone)},
+		{"the first fails at once", nodes{"a": replyAfter(0, "", errNodeUnreachable)},
 			[]string{"a 0s hedge=false Unavailable", "b 0s hedge=false OK"}, 1, 0, 0},
-		{"both fail, and the third is asked", nodes{"a": after(30*ms, "", gone), "b": after(5*ms, "", gone)},
+		{"both fail, and the third is asked", nodes{"a": replyAfter(30*ms, "", errNodeUnreachable), "b": replyAfter(5*ms, "", errNodeUnreachable)},
 			[]string{"a 30ms hedge=false Unavailable", "b 5ms hedge=true Unavailable", "c 0s hedge=false OK"}, 1, 1, 0},
 	} {
 		t.Run(test.name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
-				r, seen := newHedgeRig(t), &record{}
+				r, seen := newHedgeRig(t), &traceRecorder{}
 				r.nodes, r.opts.tracer = test.nodes, seen.tracer()
 				if _, err := r.call(t, hedgedGet); err != nil {
 					t.Fatal(err)

@@ -5,20 +5,20 @@ import (
 	"time"
 )
 
-const usual = 10 * time.Millisecond
+const baselineLatency = 10 * time.Millisecond
 
 func TestSlowNodeIsEjected(t *testing.T) {
 	now := time.Unix(1000, 0)
 	var s outlierState
-	s.recordLatency(usual, usual, now)
-	s.recordLatency(slowThreshold(usual)+1, usual, now)
-	s.recordLatency(usual, usual, now)
-	s.recordLatency(slowThreshold(usual)+1, usual, now)
+	s.recordLatency(baselineLatency, baselineLatency, now)
+	s.recordLatency(slowThreshold(baselineLatency)+1, baselineLatency, now)
+	s.recordLatency(baselineLatency, baselineLatency, now)
+	s.recordLatency(slowThreshold(baselineLatency)+1, baselineLatency, now)
 	if s.ejected {
 		t.Fatal("set aside for slow answers that were not in a row")
 	}
-	now = now.Add(slowThreshold(usual) + 1) // the next call starts after that reply
-	s.recordLatency(slowThreshold(usual)+1, usual, now)
+	now = now.Add(slowThreshold(baselineLatency) + 1) // the next call starts after that reply
+	s.recordLatency(slowThreshold(baselineLatency)+1, baselineLatency, now)
 	if !s.ejected || s.nextProbeAt != now.Add(minProbeDelay) {
 		t.Fatalf("%+v", s)
 	}
@@ -37,13 +37,13 @@ func TestSlowNodeIsEjected(t *testing.T) {
 
 	// An ejection soon after recovery keeps the backoff. A later one resets it.
 	now = now.Add(probeDelayResetWindow)
-	slowly(&s, now)
+	recordSlowReplies(&s, now)
 	if s.nextProbeAt != now.Add(maxProbeDelay) {
 		t.Errorf("aside for %v after a relapse", s.nextProbeAt.Sub(now))
 	}
 	s.onProbe(true, now)
 	now = now.Add(probeDelayResetWindow + 1)
-	slowly(&s, now)
+	recordSlowReplies(&s, now)
 	if s.nextProbeAt != now.Add(minProbeDelay) {
 		t.Errorf("aside for %v long after the last time", s.nextProbeAt.Sub(now))
 	}
@@ -57,7 +57,7 @@ func TestShortPauseCountsOnce(t *testing.T) {
 		var s outlierState
 		for range 64 {
 			now = now.Add(10 * time.Microsecond)
-			s.recordLatency(pause, usual, now)
+			s.recordLatency(pause, baselineLatency, now)
 		}
 		if s.ejected != aside {
 			t.Errorf("64 calls have waited for one pause of %v: set aside is %v", pause, s.ejected)
@@ -68,15 +68,15 @@ func TestShortPauseCountsOnce(t *testing.T) {
 func TestBusyNodeThatStaysSlowIsEjected(t *testing.T) {
 	var s outlierState
 	for ms := range int64(61) { // one reply per millisecond, each with 60 ms latency
-		if s.recordLatency(60*time.Millisecond, usual, time.UnixMilli(ms)); s.ejected != (ms == 60) {
+		if s.recordLatency(60*time.Millisecond, baselineLatency, time.UnixMilli(ms)); s.ejected != (ms == 60) {
 			t.Fatalf("after %d ms set aside is %v", ms, s.ejected)
 		}
 	}
 }
 
-func slowly(s *outlierState, now time.Time) {
+func recordSlowReplies(s *outlierState, now time.Time) {
 	for range maxConsecutiveSlow {
-		s.recordLatency(time.Second, usual, now)
+		s.recordLatency(time.Second, baselineLatency, now)
 	}
 }
 

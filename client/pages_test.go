@@ -16,13 +16,13 @@ import (
 	pb "github.com/starling-db/starling/proto/starling/v1"
 )
 
-// stored is an item count that exceeds the server's default page size.
-const stored = 1050
+// numStoredItems is an item count that exceeds the server's default page size.
+const numStoredItems = 1050
 
 // fill writes items with sort keys 0000 to 1049 under one partition key.
 func fill(t *testing.T, c *client.Client) {
 	t.Helper()
-	items := make([]client.PutItem, stored)
+	items := make([]client.PutItem, numStoredItems)
 	for i := range items {
 		items[i] = client.PutItem{Key: client.NewKey("p", fmt.Sprintf("%04d", i)), Value: fmt.Append(nil, i)}
 	}
@@ -43,14 +43,14 @@ func TestQuery(t *testing.T) {
 			first, last string
 			n           int
 		}{
-			{"all", client.Range{}, "0000", "1049", stored},
+			{"all", client.Range{}, "0000", "1049", numStoredItems},
 			{"bounds", client.Range{From: []byte("0100"), To: []byte("0299")}, "0100", "0299", 200},
 			{"reverse", client.Range{To: []byte("0299"), Reverse: true}, "0299", "0000", 300},
 			{"limit over pages", client.Range{Limit: 250}, "0000", "0249", 250},
-			{"limit above what servers take", client.Range{Limit: 100_000}, "0000", "1049", stored},
-			{"no limit", client.Range{Limit: -1}, "0000", "1049", stored},
+			{"limit above what servers take", client.Range{Limit: 100_000}, "0000", "1049", numStoredItems},
+			{"no limit", client.Range{Limit: -1}, "0000", "1049", numStoredItems},
 			{"limit of a page", client.Range{Limit: 100}, "0000", "0099", 100},
-			{"empty bounds", client.Range{From: []byte{}}, "0000", "1049", stored},
+			{"empty bounds", client.Range{From: []byte{}}, "0000", "1049", numStoredItems},
 			{"nothing", client.Range{From: []byte("9")}, "", "", 0},
 		}
 		for _, test := range tests {
@@ -88,7 +88,7 @@ func TestQueryResumes(t *testing.T) {
 			}
 			seen += len(page.Items)
 		}
-		if seen != stored {
+		if seen != numStoredItems {
 			t.Fatalf("%d items", seen)
 		}
 	})
@@ -119,7 +119,7 @@ func TestScanSurvivesBrokenStreams(t *testing.T) {
 				seen[string(item.Key.Sort)] = true
 			}
 		}
-		if len(seen) != stored || pages.Load() < 3 {
+		if len(seen) != numStoredItems || pages.Load() < 3 {
 			t.Fatalf("%d items on %d pages", len(seen), pages.Load())
 		}
 	})
@@ -143,7 +143,7 @@ func TestScanLimitAndResume(t *testing.T) {
 		if n != 120 {
 			t.Fatalf("%d items", n)
 		}
-		if n, _ = count(client.ScanOptions{Resume: token}); n != stored-120 {
+		if n, _ = count(client.ScanOptions{Resume: token}); n != numStoredItems-120 {
 			t.Fatalf("%d items behind the token", n)
 		}
 		n, token = 0, nil
@@ -158,7 +158,7 @@ func TestScanLimitAndResume(t *testing.T) {
 				break
 			}
 		}
-		if n != stored {
+		if n != numStoredItems {
 			t.Errorf("%d items, page by page", n)
 		}
 		for _, err := range c.Scan(t.Context(), "absent", client.ScanOptions{}) {
@@ -170,7 +170,7 @@ func TestScanLimitAndResume(t *testing.T) {
 }
 
 // Breaking out of a scan must not leak goroutines. TestMain checks this with goleak.
-func TestScanIsLeftEarly(t *testing.T) {
+func TestScanEarlyBreak(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := open(t, start(t, 1))
 		fill(t, c)

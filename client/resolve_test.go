@@ -18,13 +18,13 @@ var union = client.MergeValues(func(a, b []byte) ([]byte, error) {
 	return []byte(strings.Join(slices.Compact(words), " ")), nil
 })
 
-var errStuck = errors.New("nobody can merge this")
+var errUnresolvable = errors.New("nobody can merge this")
 
-// stuck is a Resolver that always fails.
-func stuck(client.Key, []client.Version) ([]byte, error) { return nil, errStuck }
+// failingResolver is a Resolver that always fails.
+func failingResolver(client.Key, []client.Version) ([]byte, error) { return nil, errUnresolvable }
 
-// gone is a Resolver that resolves any siblings to a delete.
-func gone(client.Key, []client.Version) ([]byte, error) { return nil, client.ErrDelete }
+// deletingResolver is a Resolver that resolves any siblings to a delete.
+func deletingResolver(client.Key, []client.Version) ([]byte, error) { return nil, client.ErrDelete }
 
 func TestGetResolves(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
@@ -51,7 +51,7 @@ func TestGetResolves(t *testing.T) {
 		if err != nil || !raw.Siblings() || raw.Resolved != nil {
 			t.Fatalf("%+v, %v", raw, err)
 		}
-		r, err = c.Get(t.Context(), bucket, key, client.WithResolver(gone))
+		r, err = c.Get(t.Context(), bucket, key, client.WithResolver(deletingResolver))
 		if err != nil || r.Found() || len(r.Versions) != 0 || len(r.Resolved) != 2 {
 			t.Fatalf("%+v, %v", r, err)
 		}
@@ -68,9 +68,9 @@ func TestGetDoesNotResolve(t *testing.T) {
 		key := client.NewKey("k", "")
 		put(t, c, key, "a")
 		put(t, c, key, "b")
-		_, err := c.Get(t.Context(), bucket, key, client.WithResolver(stuck))
+		_, err := c.Get(t.Context(), bucket, key, client.WithResolver(failingResolver))
 		var e *client.Error
-		if !errors.Is(err, client.ErrSiblings) || !errors.Is(err, errStuck) || !errors.As(err, &e) || e.Op != "get" {
+		if !errors.Is(err, client.ErrSiblings) || !errors.Is(err, errUnresolvable) || !errors.As(err, &e) || e.Op != "get" {
 			t.Fatal(err)
 		}
 		if r := get(t, c, key); !r.Siblings() {
@@ -100,9 +100,9 @@ func TestResolverOwnsItsArgument(t *testing.T) {
 	})
 }
 
-// ranged writes three items under one partition key and returns their keys. The item with sort key
+// writeSiblingRange writes three items under one partition key and returns their keys. The item with sort key
 // n has n concurrent values.
-func ranged(t *testing.T, c *client.Client) (keys []client.Key) {
+func writeSiblingRange(t *testing.T, c *client.Client) (keys []client.Key) {
 	t.Helper()
 	for _, sort := range []string{"1", "2", "3"} {
 		keys = append(keys, client.NewKey("p", sort))
@@ -113,10 +113,10 @@ func ranged(t *testing.T, c *client.Client) (keys []client.Key) {
 	return keys
 }
 
-// choosy is a Resolver that merges two siblings and resolves three to a delete.
-func choosy(key client.Key, siblings []client.Version) ([]byte, error) {
+// mergeTwoDeleteThree is a Resolver that merges two siblings and resolves three to a delete.
+func mergeTwoDeleteThree(key client.Key, siblings []client.Version) ([]byte, error) {
 	if len(siblings) == 3 {
-		return gone(key, siblings)
+		return deletingResolver(key, siblings)
 	}
 	return union(key, siblings)
 }
@@ -124,18 +124,18 @@ func choosy(key client.Key, siblings []client.Version) ([]byte, error) {
 func TestBatchGetResolves(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := open(t, start(t, 1))
-		keys := ranged(t, c)
-		o := c.BatchGet(t.Context(), bucket, keys, client.WithResolver(choosy))
+		keys := writeSiblingRange(t, c)
+		o := c.BatchGet(t.Context(), bucket, keys, client.WithResolver(mergeTwoDeleteThree))
 		if o[0].Err != nil || o[0].Result.Resolved != nil || string(o[1].Result.Versions[0].Value) != "x xx" ||
 			o[2].Result.Found() {
 			t.Fatalf("%+v", o)
 		}
-		o = c.BatchGet(t.Context(), bucket, keys, client.WithResolver(stuck))
+		o = c.BatchGet(t.Context(), bucket, keys, client.WithResolver(failingResolver))
 		if o[0].Err != nil || o[0].Result == nil {
 			t.Fatalf("%+v", o[0])
 		}
 		for _, o := range o[1:] {
-			if !errors.Is(o.Err, client.ErrSiblings) || !errors.Is(o.Err, errStuck) || o.Result != nil {
+			if !errors.Is(o.Err, client.ErrSiblings) || !errors.Is(o.Err, errUnresolvable) || o.Result != nil {
 				t.Fatalf("%+v", o)
 			}
 		}
@@ -145,7 +145,7 @@ func TestBatchGetResolves(t *testing.T) {
 func TestPagesResolve(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := open(t, start(t, 1))
-		ranged(t, c)
+		writeSiblingRange(t, c)
 		read := func(what string, limit int, r client.Resolver) (items []client.Item) {
 			t.Helper()
 			pages := c.Query(t.Context(), bucket, []byte("p"), client.Range{Limit: limit}, client.WithResolver(r))
@@ -161,7 +161,7 @@ func TestPagesResolve(t *testing.T) {
 			return items
 		}
 		for _, what := range []string{"query", "scan"} {
-			items := read(what, 0, choosy)
+			items := read(what, 0, mergeTwoDeleteThree)
 			if len(items) != 2 || items[0].Resolved != nil || len(items[1].Resolved) != 2 {
 				t.Fatalf("%s: %+v", what, items)
 			}
@@ -169,15 +169,15 @@ func TestPagesResolve(t *testing.T) {
 				t.Fatalf("%s: %q, %v", what, v, err)
 			}
 			// An item that resolves to a delete is omitted, but still counts toward the limit.
-			if items = read(what, 3, choosy); len(items) != 2 {
+			if items = read(what, 3, mergeTwoDeleteThree); len(items) != 2 {
 				t.Fatalf("%s: %+v", what, items)
 			}
 			// An unresolvable item does not end the iteration.
-			items = read(what, 0, stuck)
+			items = read(what, 0, failingResolver)
 			if len(items) != 3 || items[0].Unresolved != nil || !items[2].Siblings() {
 				t.Fatalf("%s: %+v", what, items)
 			}
-			if _, err := items[1].Value(); !errors.Is(err, errStuck) || !errors.Is(err, client.ErrSiblings) {
+			if _, err := items[1].Value(); !errors.Is(err, errUnresolvable) || !errors.Is(err, client.ErrSiblings) {
 				t.Fatalf("%s: %v", what, err)
 			}
 			items = read(what, 0, nil)
@@ -187,7 +187,7 @@ func TestPagesResolve(t *testing.T) {
 		}
 		// A keys-only scan has no values to resolve.
 		for item, err := range client.Items(
-			c.Scan(t.Context(), bucket, client.ScanOptions{KeysOnly: true}, client.WithResolver(stuck)),
+			c.Scan(t.Context(), bucket, client.ScanOptions{KeysOnly: true}, client.WithResolver(failingResolver)),
 		) {
 			if err != nil || item.Unresolved != nil {
 				t.Fatalf("%+v, %v", item, err)
@@ -196,11 +196,11 @@ func TestPagesResolve(t *testing.T) {
 	})
 }
 
-func TestReadyMadeResolvers(t *testing.T) {
+func TestBuiltinResolvers(t *testing.T) {
 	value := func(s string) client.Version { return client.Version{Value: []byte(s)} }
 	tombstone := client.Version{Tombstone: true}
 	concat := client.MergeValues(func(a, b []byte) ([]byte, error) { return append(bytes.Clone(a), b...), nil })
-	failing := client.MergeValues(func(_, _ []byte) ([]byte, error) { return nil, errStuck })
+	failing := client.MergeValues(func(_, _ []byte) ([]byte, error) { return nil, errUnresolvable })
 	for _, test := range []struct {
 		name     string
 		r        client.Resolver
@@ -213,7 +213,7 @@ func TestReadyMadeResolvers(t *testing.T) {
 		{"an empty value is a value", concat, []client.Version{tombstone, value("")}, "", nil},
 		{"tombstones alone", concat, []client.Version{tombstone, tombstone}, "", client.ErrDelete},
 		{"no merge of one", failing, []client.Version{tombstone, value("a")}, "a", nil},
-		{"a merge that fails", failing, []client.Version{value("a"), value("b")}, "", errStuck},
+		{"a merge that fails", failing, []client.Version{value("a"), value("b")}, "", errUnresolvable},
 		{"the same", client.SameValue, []client.Version{value("a"), value("a"), value("a")}, "a", nil},
 		{"not the same", client.SameValue, []client.Version{value("a"), value("a"), value("b")}, "",
 			client.ErrSiblings},

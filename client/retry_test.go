@@ -18,7 +18,7 @@ import (
 	"github.com/starling-db/starling/test/memcluster"
 )
 
-func TestErrorsOfServers(t *testing.T) {
+func TestServerErrors(t *testing.T) {
 	tests := []struct {
 		reason  pb.Reason
 		code    codes.Code
@@ -116,7 +116,7 @@ func TestRetryAfterALostReply(t *testing.T) {
 }
 
 // If an attempt may have been applied, the outcome stays unknown even if a later one is rejected.
-func TestRefusalAfterAnUncertainTry(t *testing.T) {
+func TestRejectionAfterUnknownOutcome(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		cluster := start(t, 3)
 		c := open(t, cluster)
@@ -156,7 +156,7 @@ func TestRefusalAfterAnUncertainTry(t *testing.T) {
 
 // In a linearizable bucket, a failed condition applies to all attempts with that request ID, so the
 // outcome is known.
-func TestRefusedConditionAfterAnUncertainTry(t *testing.T) {
+func TestFailedConditionAfterUnknownOutcome(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		cluster := start(t, 3)
 		key := client.NewKey("k", "")
@@ -268,7 +268,7 @@ func TestBatchGetOfManyResponses(t *testing.T) {
 }
 
 // With the default timeout, a hung node delays a call only briefly.
-func TestHangingNodeCostsLittle(t *testing.T) {
+func TestFastFailoverFromHungNode(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		cluster := start(t, 3)
 		key := client.NewKey("k", "")

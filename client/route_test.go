@@ -142,7 +142,7 @@ func TestOpen(t *testing.T) {
 		addrs := cluster.Addrs()
 		cluster.Nodes[0].Stop()
 
-		c, err := client.Open(within(t), addrs[:2], dial)
+		c, err := client.Open(timeoutContext(t), addrs[:2], dial)
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -157,13 +157,13 @@ func TestOpen(t *testing.T) {
 			t.Errorf("%d more tries after Close", n)
 		}
 
-		if _, err := client.Open(within(t), addrs[:1], dial); !errors.Is(err, client.ErrConnect) {
+		if _, err := client.Open(timeoutContext(t), addrs[:1], dial); !errors.Is(err, client.ErrConnect) {
 			t.Errorf("no node: %v", err)
 		}
-		if _, err := client.Open(within(t), nil); !errors.Is(err, client.ErrInvalidArgument) {
+		if _, err := client.Open(timeoutContext(t), nil); !errors.Is(err, client.ErrInvalidArgument) {
 			t.Errorf("no address: %v", err)
 		}
-		if _, err := client.Open(within(t), cluster.Addrs(),
+		if _, err := client.Open(timeoutContext(t), cluster.Addrs(),
 			client.RefreshEvery(0)); !errors.Is(err, client.ErrInvalidArgument) {
 			t.Errorf("no interval: %v", err)
 		}
@@ -174,7 +174,7 @@ func TestOpen(t *testing.T) {
 func TestRingIsRefreshed(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		cluster := start(t, 3)
-		c, err := client.Open(within(t), cluster.Addrs()[:1], client.DialWith(cluster.Dial),
+		c, err := client.Open(timeoutContext(t), cluster.Addrs()[:1], client.DialWith(cluster.Dial),
 			client.RefreshEvery(10*time.Millisecond))
 		if err != nil {
 			t.Fatal(err)
@@ -192,7 +192,7 @@ func TestRingIsRefreshed(t *testing.T) {
 		for cluster.Nodes[1].Calls("Ring")+cluster.Nodes[2].Calls("Ring") < before+2 {
 			select {
 			case <-time.After(time.Millisecond):
-			case <-within(t).Done():
+			case <-timeoutContext(t).Done():
 				t.Fatal("the ring is not refreshed")
 			}
 		}

@@ -20,16 +20,16 @@ import (
 	pb "github.com/starling-db/starling/proto/starling/v1"
 )
 
-// scripted is a fake node that runs one script per session. A session without a script answers
+// scriptedNode is a fake node that runs one script per session. A session without a script answers
 // every call.
-type scripted struct {
+type scriptedNode struct {
 	pb.UnimplementedKVServer
-	script chan func(*serverSide) error
-	alone  atomic.Int32 // number of unary gets
+	script    chan func(*serverSide) error
+	unaryGets atomic.Int32 // number of unary gets
 }
 
-func (n *scripted) Get(_ context.Context, r *pb.GetRequest) (*pb.GetResponse, error) {
-	n.alone.Add(1)
+func (n *scriptedNode) Get(_ context.Context, r *pb.GetRequest) (*pb.GetResponse, error) {
+	n.unaryGets.Add(1)
 	return &pb.GetResponse{Context: r.GetKey().GetPartitionKey()}, nil
 }
 
@@ -88,7 +88,7 @@ func ignoreFirst(came chan<- bool) func(*serverSide) error {
 	}
 }
 
-func (n *scripted) Session(st grpc.BidiStreamingServer[pb.SessionRequests, pb.SessionReplies]) error {
+func (n *scriptedNode) Session(st grpc.BidiStreamingServer[pb.SessionRequests, pb.SessionReplies]) error {
 	side := &serverSide{BidiStreamingServer: st}
 	select {
 	case script := <-n.script:
@@ -98,24 +98,24 @@ func (n *scripted) Session(st grpc.BidiStreamingServer[pb.SessionRequests, pb.Se
 	}
 }
 
-// rig is the client side of a session with a scripted node.
-type rig struct {
+// sessionRig is the client side of a session with a scripted node.
+type sessionRig struct {
 	*endpoint
 	*session
 	t    *testing.T
-	node *scripted
+	node *scriptedNode
 	all  sync.WaitGroup
 	// gate, if not nil, blocks new sessions until it is closed.
 	gate chan struct{}
 }
 
-func newRig(t *testing.T, scripts ...func(*serverSide) error) *rig {
+func newSessionRig(t *testing.T, scripts ...func(*serverSide) error) *sessionRig {
 	t.Helper()
 	l := bufconn.Listen(64 << 10)
 	e := &endpoint{}
-	r := &rig{
+	r := &sessionRig{
 		t: t, endpoint: e, session: &e.mux,
-		node: &scripted{script: make(chan func(*serverSide) error, len(scripts))},
+		node: &scriptedNode{script: make(chan func(*serverSide) error, len(scripts))},
 	}
 	for _, script := range scripts {
 		r.node.script <- script
@@ -152,22 +152,22 @@ func newRig(t *testing.T, scripts ...func(*serverSide) error) *rig {
 	return r
 }
 
-func getOf(key string) *pb.GetRequest {
+func getRequestFor(key string) *pb.GetRequest {
 	return &pb.GetRequest{Bucket: "b", Key: &pb.ItemKey{PartitionKey: []byte(key)}}
 }
 
-func (r *rig) get(ctx context.Context, key string) (*pb.SessionReply, error) {
-	m := getOf(key)
+func (r *sessionRig) get(ctx context.Context, key string) (*pb.SessionReply, error) {
+	m := getRequestFor(key)
 	return r.do(ctx, newSessionCall(fieldGet, m, proto.Size(m)))
 }
 
-// testPatience is the timeout for expected events. It is long because the machine may be loaded.
-const testPatience = time.Minute
+// testWaitTimeout is the timeout for expected events. It is long because the machine may be loaded.
+const testWaitTimeout = time.Minute
 
 // wantGet makes a call that must succeed.
-func (r *rig) wantGet(key string) {
+func (r *sessionRig) wantGet(key string) {
 	r.t.Helper()
-	ctx, cancel := context.WithTimeout(r.t.Context(), testPatience)
+	ctx, cancel := context.WithTimeout(r.t.Context(), testWaitTimeout)
 	defer cancel()
 	reply, err := r.get(ctx, key)
 	if err != nil || string(reply.GetGet().GetContext()) != key {
@@ -186,23 +186,23 @@ func wantFailed(t *testing.T, err error, code codes.Code, reason string, sent bo
 }
 
 // sizes returns the number of queued and in-flight calls.
-func (r *rig) sizes() (queued, pending int) {
+func (r *sessionRig) sizes() (queued, pending int) {
 	r.session.mu.Lock()
 	defer r.session.mu.Unlock()
 	return len(r.queue), len(r.inFlight)
 }
 
-func (r *rig) eventually(what string, cond func() bool) {
+func (r *sessionRig) eventually(what string, cond func() bool) {
 	r.t.Helper()
-	for deadline := time.Now().Add(testPatience); !cond(); time.Sleep(time.Millisecond) {
+	for deadline := time.Now().Add(testWaitTimeout); !cond(); time.Sleep(time.Millisecond) {
 		if time.Now().After(deadline) {
-			r.t.Fatalf("not within %v: %s", testPatience, what)
+			r.t.Fatalf("not within %v: %s", testWaitTimeout, what)
 		}
 	}
 }
 
-// crowd starts n concurrent gets. The returned function waits for them and returns their errors.
-func (r *rig) crowd(ctx context.Context, n int) (wait func() []error) {
+// startConcurrentGets starts n concurrent gets. The returned function waits for them and returns their errors.
+func (r *sessionRig) startConcurrentGets(ctx context.Context, n int) (wait func() []error) {
 	errs := make([]error, n)
 	var wg sync.WaitGroup
 	for i := range n {
@@ -211,7 +211,7 @@ func (r *rig) crowd(ctx context.Context, n int) (wait func() []error) {
 	return func() []error { wg.Wait(); return errs }
 }
 
-func notReadyEnd() error {
+func notReadyStreamError() error {
 	st, err := status.New(codes.Unavailable, "stopping").WithDetails(&errdetails.ErrorInfo{
 		Domain: errorDomain, Reason: reasonNotReady,
 	})

@@ -24,7 +24,7 @@ import (
 // Each call gets its own reply, despite reordered, duplicate and unsolicited replies.
 func TestSessionMatchesReplies(t *testing.T) {
 	const n = 50
-	r := newRig(t, func(s *serverSide) error {
+	r := newSessionRig(t, func(s *serverSide) error {
 		var calls []*pb.SessionRequest
 		for range n {
 			call, _, err := s.next()
@@ -55,7 +55,7 @@ func TestSessionMatchesReplies(t *testing.T) {
 func TestSessionFillsFrames(t *testing.T) {
 	const n = 100
 	var behind []int
-	r := newRig(t, func(s *serverSide) error {
+	r := newSessionRig(t, func(s *serverSide) error {
 		for range n {
 			call, more, err := s.next()
 			if err != nil {
@@ -69,7 +69,7 @@ func TestSessionFillsFrames(t *testing.T) {
 		return s.serveAll()
 	})
 	r.gate = make(chan struct{})
-	wait := r.crowd(t.Context(), n)
+	wait := r.startConcurrentGets(t.Context(), n)
 	r.eventually("all wait", func() bool { queued, _ := r.sizes(); return queued == n })
 	close(r.gate)
 	for _, err := range wait() {
@@ -92,7 +92,7 @@ func testSessionFrameIsProtobuf(t *testing.T) {
 		timeout time.Duration
 		want    *pb.SessionRequest
 	}{
-		{newCall(fieldGet, getOf("k")), 0, &pb.SessionRequest{Id: 1, Body: &pb.SessionRequest_Get{Get: getOf("k")}}},
+		{newCall(fieldGet, getRequestFor("k")), 0, &pb.SessionRequest{Id: 1, Body: &pb.SessionRequest_Get{Get: getRequestFor("k")}}},
 		{newCall(fieldGet, &pb.GetRequest{}), -time.Second, &pb.SessionRequest{
 			Id: 300, TimeoutUs: 1, Body: &pb.SessionRequest_Get{Get: &pb.GetRequest{}},
 		}},
@@ -142,7 +142,7 @@ func newCall(kind protowire.Number, m proto.Message) *sessionCall {
 func TestSessionDeadline(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		told := make(chan time.Duration, 1)
-		r := newRig(t, func(s *serverSide) error {
+		r := newSessionRig(t, func(s *serverSide) error {
 			call, _, err := s.next()
 			if err != nil {
 				return err
@@ -168,7 +168,7 @@ func TestSessionDeadline(t *testing.T) {
 		_, err = r.get(ctx, "too late")
 		wantFailed(t, err, codes.DeadlineExceeded, "", false)
 		// The deadline passes while the session is opening.
-		closed := newRig(t)
+		closed := newSessionRig(t)
 		closed.gate = make(chan struct{})
 		ctx, cancel = context.WithTimeout(t.Context(), 10*time.Millisecond)
 		defer cancel()
@@ -182,7 +182,7 @@ func TestSessionDeadline(t *testing.T) {
 
 func TestSessionCancel(t *testing.T) {
 	came := make(chan bool, 1)
-	r := newRig(t, ignoreFirst(came))
+	r := newSessionRig(t, ignoreFirst(came))
 	ctx, cancel := context.WithCancel(t.Context())
 	go func() { <-came; cancel() }()
 	_, err := r.get(ctx, "canceled")
@@ -209,7 +209,7 @@ func TestSessionBreaks(t *testing.T) {
 		reason string
 	}{
 		{"as if all were done", nil, codes.Unavailable, ""},
-		{"the node stops", notReadyEnd(), codes.Unavailable, reasonNotReady},
+		{"the node stops", notReadyStreamError(), codes.Unavailable, reasonNotReady},
 		{"the connection breaks", status.Error(codes.Unavailable, "broken"), codes.Unavailable, ""},
 		// InvalidArgument refers to the frame, so it is not passed on to the calls in it.
 		{"a bad frame", invalid(), codes.Unavailable, ""},
@@ -217,7 +217,7 @@ func TestSessionBreaks(t *testing.T) {
 		{"not allowed", status.Error(codes.PermissionDenied, "no"), codes.PermissionDenied, ""},
 	} {
 		t.Run(test.name, func(t *testing.T) {
-			r := newRig(t, func(s *serverSide) error {
+			r := newSessionRig(t, func(s *serverSide) error {
 				first, _, err := s.next()
 				if err != nil {
 					return err
@@ -233,7 +233,7 @@ func TestSessionBreaks(t *testing.T) {
 				return test.end
 			})
 			r.wantGet("first")
-			for _, err := range r.crowd(t.Context(), 3)() {
+			for _, err := range r.startConcurrentGets(t.Context(), 3)() {
 				wantFailed(t, err, test.code, test.reason, true)
 			}
 			r.wantGet("next")
@@ -243,7 +243,7 @@ func TestSessionBreaks(t *testing.T) {
 
 // A session that can't be opened fails its calls, which were never sent.
 func TestSessionDoesNotOpen(t *testing.T) {
-	r := newRig(t)
+	r := newSessionRig(t)
 	works := r.openStream
 	r.openStream = func(context.Context) (sessionStream, error) {
 		return nil, status.Error(codes.Unavailable, "connection refused")
@@ -259,8 +259,8 @@ func TestSessionDoesNotOpen(t *testing.T) {
 
 // If a node does not support sessions, the client uses unary RPCs for a while before it tries a
 // session again.
-func TestSessionUnknownToTheNode(t *testing.T) {
-	r := newRig(t, func(*serverSide) error { return status.Error(codes.Unimplemented, "unknown method Session") })
+func TestSessionUnsupportedByNode(t *testing.T) {
+	r := newSessionRig(t, func(*serverSide) error { return status.Error(codes.Unimplemented, "unknown method Session") })
 	if _, err := r.get(t.Context(), "k"); !errors.Is(err, errUseUnary) {
 		t.Error(err)
 	}
@@ -274,10 +274,10 @@ func TestSessionUnknownToTheNode(t *testing.T) {
 }
 
 func TestSessionQueueIsBounded(t *testing.T) {
-	r := newRig(t)
+	r := newSessionRig(t)
 	r.gate = make(chan struct{})
 	ctx, cancel := context.WithCancel(t.Context())
-	wait := r.crowd(ctx, maxQueuedCalls)
+	wait := r.startConcurrentGets(ctx, maxQueuedCalls)
 	r.eventually("all wait", func() bool { queued, _ := r.sizes(); return queued == maxQueuedCalls })
 	_, err := r.get(t.Context(), "one too many")
 	wantFailed(t, err, codes.Unavailable, "", false)
@@ -304,7 +304,7 @@ func TestSessionCallsInFlightAreBounded(t *testing.T) {
 	const n = maxSessionCalls + 10
 	got := make(chan *pb.SessionRequest, n)
 	reply := make(chan *pb.SessionRequest)
-	r := newRig(t, func(s *serverSide) error {
+	r := newSessionRig(t, func(s *serverSide) error {
 		go func() {
 			for {
 				call, _, err := s.next()
@@ -322,7 +322,7 @@ func TestSessionCallsInFlightAreBounded(t *testing.T) {
 		}
 		return nil
 	})
-	wait := r.crowd(t.Context(), n)
+	wait := r.startConcurrentGets(t.Context(), n)
 	var calls []*pb.SessionRequest
 	for range maxSessionCalls {
 		calls = append(calls, <-got)
@@ -356,7 +356,7 @@ func TestSessionCallsInFlightAreBounded(t *testing.T) {
 func TestSessionFramesAreBounded(t *testing.T) {
 	const n = 20
 	sizes := make(chan int, n)
-	r := newRig(t, func(s *serverSide) error {
+	r := newSessionRig(t, func(s *serverSide) error {
 		for calls := 0; calls < n; {
 			frame, err := s.Recv()
 			if err != nil {
@@ -406,8 +406,8 @@ func TestSessionFramesAreBounded(t *testing.T) {
 
 func TestSessionClose(t *testing.T) {
 	came := make(chan bool, 1)
-	r := newRig(t, ignoreFirst(came))
-	wait := r.crowd(t.Context(), 1)
+	r := newSessionRig(t, ignoreFirst(came))
+	wait := r.startConcurrentGets(t.Context(), 1)
 	<-came
 	r.session.close()
 	wantFailed(t, wait()[0], codes.Canceled, "", true)
@@ -417,14 +417,14 @@ func TestSessionClose(t *testing.T) {
 }
 
 // A malformed reply is reported as an internal error for a call that may have been applied.
-func TestSessionOddReplies(t *testing.T) {
+func TestSessionMalformedReplies(t *testing.T) {
 	for name, reply := range map[string]*pb.SessionReply{
 		"nothing":             {},
 		"another kind":        {Body: &pb.SessionReply_Put{Put: &pb.PutResponse{}}},
 		"an error that is OK": {Error: &spb.Status{}},
 	} {
 		t.Run(name, func(t *testing.T) {
-			r := newRig(t, func(s *serverSide) error {
+			r := newSessionRig(t, func(s *serverSide) error {
 				call, _, err := s.next()
 				if err != nil {
 					return err
@@ -432,7 +432,7 @@ func TestSessionOddReplies(t *testing.T) {
 				reply.Id = call.GetId()
 				return errors.Join(s.Send(&pb.SessionReplies{Replies: []*pb.SessionReply{reply}}), s.serveAll())
 			})
-			_, err := r.sendGet(t.Context(), getOf("k"))
+			_, err := r.sendGet(t.Context(), getRequestFor("k"))
 			wantFailed(t, err, codes.Internal, "", true)
 		})
 	}
@@ -441,7 +441,7 @@ func TestSessionOddReplies(t *testing.T) {
 // A get whose reply is too large for a session is retried as a unary RPC. Later gets on that bucket
 // also bypass the session for a while.
 func TestSessionLargeReply(t *testing.T) {
-	r := newRig(t, func(s *serverSide) error {
+	r := newSessionRig(t, func(s *serverSide) error {
 		call, _, err := s.next()
 		if err != nil {
 			return err
@@ -452,27 +452,27 @@ func TestSessionLargeReply(t *testing.T) {
 		reply := &pb.SessionReply{Id: call.GetId(), Error: st.Proto()}
 		return errors.Join(err, s.Send(&pb.SessionReplies{Replies: []*pb.SessionReply{reply}}), s.serveAll())
 	})
-	other := getOf("k")
+	other := getRequestFor("k")
 	other.Bucket = "other"
 	for _, step := range []struct {
 		request *pb.GetRequest
 		alone   int32
-	}{{getOf("k"), 1}, {getOf("k"), 2}, {other, 2}} {
+	}{{getRequestFor("k"), 1}, {getRequestFor("k"), 2}, {other, 2}} {
 		got, err := r.sendGet(t.Context(), step.request)
-		if alone := r.node.alone.Load(); err != nil || string(got.GetContext()) != "k" || alone != step.alone {
+		if alone := r.node.unaryGets.Load(); err != nil || string(got.GetContext()) != "k" || alone != step.alone {
 			t.Errorf("%v, %v; %d gets by themselves, want %d", got, err, alone, step.alone)
 		}
 	}
 	r.unaryGetUntilByBucket.Store("b", time.Now())
-	if _, err := r.sendGet(t.Context(), getOf("k")); err != nil || r.node.alone.Load() != 2 {
+	if _, err := r.sendGet(t.Context(), getRequestFor("k")); err != nil || r.node.unaryGets.Load() != 2 {
 		t.Errorf("%v; the bucket is remembered for longer than it should", err)
 	}
 }
 
 // The session must not access a request's buffers after the call returns, whatever the outcome.
 // This test relies on the race detector.
-func TestSessionLeavesTheCallersBytesAlone(t *testing.T) {
-	r := newRig(t)
+func TestSessionDoesNotRetainCallerBuffers(t *testing.T) {
+	r := newSessionRig(t)
 	value := make([]byte, 100<<10)
 	for i := range 200 {
 		ctx, cancel := context.WithTimeout(t.Context(), time.Duration(i)*10*time.Microsecond)

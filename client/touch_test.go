@@ -266,7 +266,7 @@ func TestTTLOnOlderNodes(t *testing.T) {
 func TestTouchIsArchived(t *testing.T) {
 	configure := withArchive(t)
 	synctest.Test(t, func(t *testing.T) {
-		c, key := archived(t, configure), client.NewKey("k", "")
+		c, key := openArchivingClient(t, configure), client.NewKey("k", "")
 		put(t, c, key, "v", client.TTL(3*time.Minute))
 		time.Sleep(2 * time.Minute) // until the first full backup
 		changes := watch(t, c, client.WatchOptions{})
@@ -280,7 +280,7 @@ func TestTouchIsArchived(t *testing.T) {
 
 		var events []client.Event
 		for len(events) == 0 {
-			events = changes.take().Events
+			events = changes.nextChanges().Events
 		}
 		e := events[0]
 		if e.Touched == 0 || e.Last() != u.Written.Dot || !e.Versions[0].Expires.Equal(u.Written.Expires) {

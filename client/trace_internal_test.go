@@ -9,9 +9,9 @@ import (
 	pb "github.com/starling-db/starling/proto/starling/v1"
 )
 
-// TestParentInSession checks that a session request carries the caller's traceparent, if there is
+// TestSessionCarriesTraceparent checks that a session request carries the caller's traceparent, if there is
 // one.
-func TestParentInSession(t *testing.T) {
+func TestSessionCarriesTraceparent(t *testing.T) {
 	request := &pb.GetRequest{Bucket: "b", Key: &pb.ItemKey{PartitionKey: []byte("k")}}
 	for _, parent := range []string{"", "00-0af7651916cd43dd8448eb211c80319c-b7ad6b7169203331-01"} {
 		s := session{traceparent: func(context.Context) string { return parent }}

@@ -84,7 +84,7 @@ func TestUpdate(t *testing.T) {
 }
 
 // A concurrent write lands between the read and the write of an Update.
-func TestUpdateMeetsAnotherWriter(t *testing.T) {
+func TestUpdateWithConcurrentWriter(t *testing.T) {
 	for _, test := range []struct {
 		name     string
 		r        client.Resolver
@@ -93,8 +93,8 @@ func TestUpdateMeetsAnotherWriter(t *testing.T) {
 	}{
 		{"resolved", union, "a b", 1},
 		{"no resolver", nil, "a", 2},
-		{"a resolver that fails", stuck, "a", 2},
-		{"resolved to nothing", gone, "", 1},
+		{"a resolver that fails", failingResolver, "a", 2},
+		{"resolved to nothing", deletingResolver, "", 1},
 	} {
 		t.Run(test.name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
@@ -147,7 +147,7 @@ func TestUpdateOfSiblings(t *testing.T) {
 }
 
 // None of many concurrent updates to one item is lost.
-func TestUpdatesAtOnce(t *testing.T) {
+func TestConcurrentUpdates(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		cluster := start(t, 1)
 		c := open(t, cluster, client.BucketResolver(bucket, union))
@@ -195,7 +195,7 @@ func TestUpdateTriesAreBounded(t *testing.T) {
 }
 
 // Once its write has succeeded, Update reports success even if resolving the siblings fails.
-func TestUpdateWhoseResolvingFails(t *testing.T) {
+func TestUpdateSucceedsWhenResolutionFails(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		cluster := start(t, 1)
 		c := open(t, cluster, client.MaxTries(1))
@@ -217,7 +217,7 @@ func TestUpdateWhoseResolvingFails(t *testing.T) {
 }
 
 // An Update whose reply was lost can be retried with the request ID from its error.
-func TestUpdateIsRepeated(t *testing.T) {
+func TestUpdateRetryIsIdempotent(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		cluster := start(t, 1)
 		c := open(t, cluster, client.MaxTries(1))

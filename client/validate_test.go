@@ -11,7 +11,7 @@ import (
 	"github.com/starling-db/starling/test/memcluster"
 )
 
-func TestRefusedOptionsOfOpen(t *testing.T) {
+func TestInvalidOpenOptions(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		cluster := start(t, 1)
 		for _, test := range []struct {
@@ -48,7 +48,7 @@ func requests(cluster *memcluster.Cluster) (n int) {
 }
 
 // A call with an invalid option fails before anything is sent, with an error that names the option.
-func TestRefusedOptionsOfCalls(t *testing.T) {
+func TestInvalidCallOptions(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		cluster := start(t, 1)
 		c, ctx, key := open(t, cluster), t.Context(), client.NewKey("k", "")
@@ -195,7 +195,7 @@ func TestRandomFromNil(t *testing.T) {
 
 // DialWith(nil) uses the default dialer.
 func TestDialWithNil(t *testing.T) {
-	c, err := client.Open(within(t), examples().Addrs(), client.DialWith(nil))
+	c, err := client.Open(timeoutContext(t), examples().Addrs(), client.DialWith(nil))
 	if err != nil {
 		t.Fatal(err)
 	}

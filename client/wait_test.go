@@ -10,8 +10,8 @@ import (
 	"github.com/starling-db/starling/client"
 )
 
-// linear creates a linearizable bucket and returns its name.
-func linear(t *testing.T, c *client.Client) string {
+// createLinearizableBucket creates a linearizable bucket and returns its name.
+func createLinearizableBucket(t *testing.T, c *client.Client) string {
 	t.Helper()
 	b, _, err := c.CreateBucket(t.Context(), client.Bucket{Name: "line", Conflict: client.ConflictLinear})
 	if err != nil {
@@ -20,20 +20,20 @@ func linear(t *testing.T, c *client.Client) string {
 	return b.Name
 }
 
-// change holds the result and duration of a WaitChange call.
-type change struct {
+// waitChangeResult holds the result and duration of a WaitChange call.
+type waitChangeResult struct {
 	version *client.Version
 	err     error
 	after   time.Duration
 }
 
-// waitFor starts WaitChange in a goroutine and returns once the call is blocked.
-func waitFor(ctx context.Context, c *client.Client, bucket string, key client.Key, known client.Dot) <-chan change {
-	done := make(chan change, 1)
+// startWaitChange starts WaitChange in a goroutine and returns once the call is blocked.
+func startWaitChange(ctx context.Context, c *client.Client, bucket string, key client.Key, known client.Dot) <-chan waitChangeResult {
+	done := make(chan waitChangeResult, 1)
 	began := time.Now()
 	go func() {
 		v, err := c.WaitChange(ctx, bucket, key, known)
-		done <- change{v, err, time.Since(began)}
+		done <- waitChangeResult{v, err, time.Since(began)}
 	}()
 	time.Sleep(time.Second)
 	return done
@@ -45,10 +45,10 @@ func TestWaitChange(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		cluster := start(t, 3)
 		c := open(t, cluster)
-		bucket, key := linear(t, c), client.NewKey("k", "")
+		bucket, key := createLinearizableBucket(t, c), client.NewKey("k", "")
 		ctx := t.Context()
 		for range 4 { // rotate through the owners
-			waiting := waitFor(ctx, c, bucket, key, client.Dot{})
+			waiting := startWaitChange(ctx, c, bucket, key, client.Dot{})
 			w, err := c.Put(ctx, bucket, key, nil, client.IfAbsent())
 			if err != nil {
 				t.Fatal(err)
@@ -57,7 +57,7 @@ func TestWaitChange(t *testing.T) {
 				got.version.Value == nil || got.after > 2*time.Second {
 				t.Fatalf("after the put of %v: %+v", w.Dot, got)
 			}
-			waiting = waitFor(ctx, c, bucket, key, w.Dot)
+			waiting = startWaitChange(ctx, c, bucket, key, w.Dot)
 			if _, err := c.Delete(ctx, bucket, key, client.IfVersion(w.Dot)); err != nil {
 				t.Fatal(err)
 			}
@@ -69,12 +69,12 @@ func TestWaitChange(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		if got := <-waitFor(ctx, c, bucket, key, w.Dot); got.err != nil || got.version != nil ||
+		if got := <-startWaitChange(ctx, c, bucket, key, w.Dot); got.err != nil || got.version != nil ||
 			got.after < 74*time.Second || got.after > 76*time.Second {
 			t.Fatalf("after a value has expired: %+v", got)
 		}
 		// A change that precedes the call is returned immediately.
-		if got := <-waitFor(ctx, c, bucket, key, w.Dot); got.err != nil || got.version != nil ||
+		if got := <-startWaitChange(ctx, c, bucket, key, w.Dot); got.err != nil || got.version != nil ||
 			got.after > time.Second {
 			t.Fatalf("the item was absent: %+v", got)
 		}
@@ -85,24 +85,24 @@ func TestWaitChangeEnds(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		cluster := start(t, 1)
 		c := open(t, cluster)
-		line, key := linear(t, c), client.NewKey("k", "")
+		line, key := createLinearizableBucket(t, c), client.NewKey("k", "")
 		ctx, cancel := context.WithTimeout(t.Context(), 2*time.Minute)
 		defer cancel()
-		if got := <-waitFor(ctx, c, line, key, client.Dot{}); !errors.Is(got.err, context.DeadlineExceeded) ||
+		if got := <-startWaitChange(ctx, c, line, key, client.Dot{}); !errors.Is(got.err, context.DeadlineExceeded) ||
 			got.after != 2*time.Minute {
 			t.Errorf("nothing has changed: %+v", got)
 		}
 		if calls := cluster.Nodes[0].Calls("WaitChange"); calls > 6 {
 			t.Errorf("%d calls in two minutes", calls)
 		}
-		if got := <-waitFor(t.Context(), c, bucket, key, client.Dot{}); !errors.Is(got.err, client.ErrInvalidArgument) {
+		if got := <-startWaitChange(t.Context(), c, bucket, key, client.Dot{}); !errors.Is(got.err, client.ErrInvalidArgument) {
 			t.Errorf("a bucket with siblings: %+v", got)
 		}
-		if got := <-waitFor(t.Context(), c, "nowhere", key,
+		if got := <-startWaitChange(t.Context(), c, "nowhere", key,
 			client.Dot{}); !errors.Is(got.err, client.ErrUnknownBucket) {
 			t.Errorf("no bucket: %+v", got)
 		}
-		waiting := waitFor(t.Context(), c, line, key, client.Dot{})
+		waiting := startWaitChange(t.Context(), c, line, key, client.Dot{})
 		cluster.Nodes[0].Stop()
 		if got := <-waiting; got.err == nil {
 			t.Error("the wait goes on though the only node has stopped")

@@ -19,7 +19,7 @@ func TestQueueIsBounded(t *testing.T) {
 		c := newFakeCluster(t, 3)
 		item, places := c.item("k", 3)
 		for _, n := range places {
-			n.set(10*time.Millisecond, false, false)
+			n.setFaults(10*time.Millisecond, false, false)
 		}
 		impatient, cancel := context.WithTimeout(t.Context(), 15*time.Millisecond)
 		defer cancel()
@@ -51,7 +51,7 @@ func TestQueueIsBounded(t *testing.T) {
 		if crowded != 5 || left != 10 || made != 1+maxQueuedChanges-left {
 			t.Errorf("%d were too many, %d left, %d were made", crowded, left, made)
 		}
-		if rounds := places[0].counts(register.Accept); rounds != 1+(made-1+maxBatchChanges-1)/maxBatchChanges {
+		if rounds := places[0].messageCount(register.Accept); rounds != 1+(made-1+maxBatchChanges-1)/maxBatchChanges {
 			t.Errorf("%d rounds for %d changes", rounds, made)
 		}
 		if n := len(places[0].coord.changeQueues.byKey); n != 0 {
@@ -66,12 +66,12 @@ func TestCanceledChangeIsNotProposed(t *testing.T) {
 	bubble(t, func(t *testing.T) {
 		c := newFakeCluster(t, 3)
 		item, places := c.item("k", 3)
-		change(t, places[0], request(item, 1, putting("a", Condition{})))
+		change(t, places[0], request(item, 1, conditionalPut("a", Condition{})))
 		gone, cancel := context.WithCancel(t.Context())
 		cancel()
-		_, err := places[0].coord.Change(gone, request(item, 2, putting("b", Condition{})))
+		_, err := places[0].coord.Change(gone, request(item, 2, conditionalPut("b", Condition{})))
 		synctest.Wait()
-		if got := latestOf(t, places[0], item); got != "a" || !errors.Is(err, ErrTooFewLiveReplicas) ||
+		if got := linearizableValue(t, places[0], item); got != "a" || !errors.Is(err, ErrTooFewLiveReplicas) ||
 			!errors.Is(err, context.Canceled) {
 			t.Errorf("%q is there, and the caller heard: %v", got, err)
 		}
@@ -102,12 +102,12 @@ func TestCloseEndsChanges(t *testing.T) {
 	bubble(t, func(t *testing.T) {
 		c := newFakeCluster(t, 3)
 		item, places := c.item("k", 3)
-		change(t, places[0], request(item, 0, putting("a", Condition{})))
-		places[1].set(0, false, true)
-		places[2].set(0, false, true)
+		change(t, places[0], request(item, 0, conditionalPut("a", Condition{})))
+		places[1].setFaults(0, false, true)
+		places[2].setFaults(0, false, true)
 		var got []error
 		for i := range 100 {
-			places[0].coord.StartChange(t.Context(), request(item, 1+i, putting("b", Condition{})), func(_ ChangeResult, err error) { got = append(got, err) })
+			places[0].coord.StartChange(t.Context(), request(item, 1+i, conditionalPut("b", Condition{})), func(_ ChangeResult, err error) { got = append(got, err) })
 			if i == 0 {
 				synctest.Wait()
 			}
@@ -121,7 +121,7 @@ func TestCloseEndsChanges(t *testing.T) {
 				t.Errorf("a change that waited: %v", err)
 			}
 		}
-		if _, err := places[0].coord.Change(t.Context(), request(item, 200, putting("c", Condition{}))); err != ErrClosed {
+		if _, err := places[0].coord.Change(t.Context(), request(item, 200, conditionalPut("c", Condition{}))); err != ErrClosed {
 			t.Errorf("a change after the end: %v", err)
 		}
 	})
@@ -167,11 +167,11 @@ func TestPreparedBallotIsDropped(t *testing.T) {
 	bubble(t, func(t *testing.T) {
 		c := newFakeCluster(t, 3)
 		item, places := c.item("k", 3)
-		change(t, places[0], request(item, 1, putting("a", Condition{})))
+		change(t, places[0], request(item, 1, conditionalPut("a", Condition{})))
 		synctest.Wait()
-		change(t, places[1], request(item, 2, putting("b", Condition{})))
+		change(t, places[1], request(item, 2, conditionalPut("b", Condition{})))
 		synctest.Wait()
-		wantValue(t, change(t, places[0], request(item, 3, putting("c", Condition{Kind: IfValue, Value: []byte("a")}))), ConditionFalse, "b")
-		wantValue(t, change(t, places[0], request(item, 4, putting("c", Condition{Kind: IfValue, Value: []byte("b")}))), 0, "c")
+		wantValue(t, change(t, places[0], request(item, 3, conditionalPut("c", Condition{Kind: IfValue, Value: []byte("a")}))), ConditionFalse, "b")
+		wantValue(t, change(t, places[0], request(item, 4, conditionalPut("c", Condition{Kind: IfValue, Value: []byte("b")}))), 0, "c")
 	})
 }

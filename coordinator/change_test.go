@@ -16,13 +16,13 @@ import (
 
 // request returns a request for ch whose ID is derived from the current time and seq.
 func request(item causal.ItemKey, seq int, ch Change) ChangeRequest {
-	id := askedAt(time.Now().UnixMilli(), byte(seq))
+	id := requestIDAt(time.Now().UnixMilli(), byte(seq))
 	id[14] = byte(seq >> 8)
 	ch.Write.RequestID = id
 	return ChangeRequest{Item: item, Group: 3, Change: ch}
 }
 
-func putting(value string, condition Condition) Change {
+func conditionalPut(value string, condition Condition) Change {
 	return Change{Write: causal.Write{Value: []byte(value)}, If: condition}
 }
 
@@ -58,7 +58,7 @@ func TestChangeRoundTrips(t *testing.T) {
 		c := newFakeCluster(t, 5)
 		item, places := c.item("k", 3)
 		for _, n := range places {
-			n.set(10*time.Millisecond, false, false)
+			n.setFaults(10*time.Millisecond, false, false)
 		}
 		for i, step := range []struct {
 			change  Change
@@ -66,10 +66,10 @@ func TestChangeRoundTrips(t *testing.T) {
 			value   string
 			trips   time.Duration
 		}{
-			{putting("a", Condition{Kind: IfAbsent}), 0, "a", 2},
-			{putting("b", Condition{}), 0, "b", 1},
-			{putting("c", Condition{Kind: IfAbsent}), ConditionFalse, "b", 1},
-			{putting("d", Condition{Kind: IfValue, Value: []byte("b")}), 0, "d", 1},
+			{conditionalPut("a", Condition{Kind: IfAbsent}), 0, "a", 2},
+			{conditionalPut("b", Condition{}), 0, "b", 1},
+			{conditionalPut("c", Condition{Kind: IfAbsent}), ConditionFalse, "b", 1},
+			{conditionalPut("d", Condition{Kind: IfValue, Value: []byte("b")}), 0, "d", 1},
 		} {
 			begun := time.Now()
 			res := change(t, places[0], request(item, i, step.change))
@@ -82,7 +82,7 @@ func TestChangeRoundTrips(t *testing.T) {
 				t.Errorf("change %d: %+v", i, res)
 			}
 		}
-		if fallback := places[3].counts(register.Prepare) + places[3].counts(register.Accept); fallback != 0 {
+		if fallback := places[3].messageCount(register.Prepare) + places[3].messageCount(register.Accept); fallback != 0 {
 			t.Errorf("a fallback was asked %d times", fallback)
 		}
 	})
@@ -109,7 +109,7 @@ func TestClosedPreparedBallotIsNotUsed(t *testing.T) {
 			wantValue(t, res, NotRefused, fmt.Sprint(i+1))
 			lead = causal.HLC(res.State.Ballot().Next().Number)
 			synctest.Wait()
-			if got := places[1].counts(register.Prepare); got != step.prepares {
+			if got := places[1].messageCount(register.Prepare); got != step.prepares {
 				t.Errorf("after change %d an owner was asked for %d promises, want %d", i, got, step.prepares)
 			}
 		}
@@ -129,7 +129,7 @@ func TestChangeWithOneOwnerDown(t *testing.T) {
 				bubble(t, func(t *testing.T) {
 					c := newFakeCluster(t, 3)
 					item, places := c.item("k", 3)
-					places[lost].set(away.delay, away.down, away.silent)
+					places[lost].setFaults(away.delay, away.down, away.silent)
 					begun := time.Now()
 					for i := range 5 {
 						wantValue(t, change(t, places[0], request(item, i, Change{IsIncrement: true, Delta: 1})),
@@ -154,10 +154,10 @@ func TestRejectingOwnerGetsHint(t *testing.T) {
 	bubble(t, func(t *testing.T) {
 		c := newFakeCluster(t, 3)
 		item, places := c.item("k", 3)
-		change(t, places[0], request(item, 0, putting("a", Condition{})))
+		change(t, places[0], request(item, 0, conditionalPut("a", Condition{})))
 		rival := register.Ballot{Number: uint64(wallClock()) + 1<<30, Actor: 1}
-		places[2].answer(&VoteRequest{Item: item, Message: register.Message[causal.State]{Kind: register.Prepare, Ballot: rival}})
-		wantValue(t, change(t, places[0], request(item, 1, putting("b", Condition{}))), 0, "b")
+		places[2].handleVote(&VoteRequest{Item: item, Message: register.Message[causal.State]{Kind: register.Prepare, Ballot: rival}})
+		wantValue(t, change(t, places[0], request(item, 1, conditionalPut("b", Condition{}))), 0, "b")
 		synctest.Wait()
 		if owed := places[0].hinted(item); len(owed) != 1 || owed[0] != places[2].id {
 			t.Errorf("%v are reminded of the item, want %v", owed, places[2].id)
@@ -165,8 +165,8 @@ func TestRejectingOwnerGetsHint(t *testing.T) {
 	})
 }
 
-// TestChangeInAnyOrderOfAnswers delivers the replies of both Paxos phases in every order.
-func TestChangeInAnyOrderOfAnswers(t *testing.T) {
+// TestChangeWithReorderedReplies delivers the replies of both Paxos phases in every order.
+func TestChangeWithReorderedReplies(t *testing.T) {
 	orders := [][3]time.Duration{{1, 2, 3}, {1, 3, 2}, {2, 1, 3}, {2, 3, 1}, {3, 1, 2}, {3, 2, 1}}
 	for _, first := range orders {
 		for _, second := range orders {
@@ -174,7 +174,7 @@ func TestChangeInAnyOrderOfAnswers(t *testing.T) {
 				c := newFakeCluster(t, 3)
 				item, places := c.item("k", 3)
 				for i, n := range places {
-					n.when(func(m register.Message[causal.State]) time.Duration {
+					n.setVoteHook(func(m register.Message[causal.State]) time.Duration {
 						if m.Kind == register.Prepare {
 							return first[i] * time.Millisecond
 						}
@@ -198,7 +198,7 @@ func TestConcurrentAdds(t *testing.T) {
 		c := newFakeCluster(t, 3)
 		item, places := c.item("k", 3)
 		for i, n := range places {
-			n.set(time.Duration(i+1)*time.Millisecond, false, false)
+			n.setFaults(time.Duration(i+1)*time.Millisecond, false, false)
 		}
 		const callers, each = 64, 5
 		var mu sync.Mutex
@@ -237,10 +237,10 @@ func TestConcurrentAdds(t *testing.T) {
 		if len(told)+untold != callers*each || untold > callers {
 			t.Errorf("%d different numbers were told, and %d were not, want %d", len(told), untold, callers*each)
 		}
-		if got := latestOf(t, places[2], item); got != fmt.Sprint(callers*each) {
+		if got := linearizableValue(t, places[2], item); got != fmt.Sprint(callers*each) {
 			t.Errorf("the number is %s, want %d", got, callers*each)
 		}
-		accepts := places[0].counts(register.Accept)
+		accepts := places[0].messageCount(register.Accept)
 		if accepts >= callers*each {
 			t.Errorf("%d rounds for %d changes: they did not go together", accepts, callers*each)
 		}
@@ -253,8 +253,8 @@ func TestRepeatedChange(t *testing.T) {
 	bubble(t, func(t *testing.T) {
 		c := newFakeCluster(t, 3)
 		item, places := c.item("k", 3)
-		applied := request(item, 1, putting("a", Condition{Kind: IfAbsent}))
-		refused := request(item, 2, putting("b", Condition{Kind: IfAbsent}))
+		applied := request(item, 1, conditionalPut("a", Condition{Kind: IfAbsent}))
+		refused := request(item, 2, conditionalPut("b", Condition{Kind: IfAbsent}))
 		refused.IsRetry = true // an earlier attempt may still take effect
 		dot := change(t, places[0], applied).Dot
 		if again := change(t, places[1], applied); !again.IsDuplicate || again.RefusalReason != 0 || again.Dot != dot {
@@ -271,7 +271,7 @@ func TestRepeatedChange(t *testing.T) {
 				t.Errorf("an applied change that comes once more: %+v", again)
 			}
 		}
-		applied.Write.RequestID = askedAt(time.Now().Add(-causal.RetryWindow-time.Second).UnixMilli(), 7)
+		applied.Write.RequestID = requestIDAt(time.Now().Add(-causal.RetryWindow-time.Second).UnixMilli(), 7)
 		if _, err := places[0].coord.Change(t.Context(), applied); !errors.Is(err, ErrRequestIDExpired) {
 			t.Errorf("a request of a minute ago: %v", err)
 		}
@@ -324,14 +324,14 @@ func TestChangeWithoutAMajority(t *testing.T) {
 			bubble(t, func(t *testing.T) {
 				c := newFakeCluster(t, 3)
 				item, places := c.item("k", 3)
-				change(t, places[0], request(item, 1, putting("0", Condition{})))
+				change(t, places[0], request(item, 1, conditionalPut("0", Condition{})))
 				synctest.Wait() // until all owners have it
-				places[1].set(0, true, false)
-				places[2].set(0, true, false)
+				places[1].setFaults(0, true, false)
+				places[2].setFaults(0, true, false)
 				if taken {
-					places[1].set(0, false, false)
-					places[1].when(func(register.Message[causal.State]) time.Duration {
-						places[1].set(0, true, false)
+					places[1].setFaults(0, false, false)
+					places[1].setVoteHook(func(register.Message[causal.State]) time.Duration {
+						places[1].setFaults(0, true, false)
 						return time.Hour // the answer is lost
 					})
 				}
@@ -348,16 +348,16 @@ func TestChangeWithoutAMajority(t *testing.T) {
 				if took := time.Since(begun); took != time.Second {
 					t.Errorf("told after %v", took)
 				}
-				places[0].set(0, true, false)
-				places[1].set(0, false, false)
-				places[1].when(nil)
-				places[2].set(0, false, false)
+				places[0].setFaults(0, true, false)
+				places[1].setFaults(0, false, false)
+				places[1].setVoteHook(nil)
+				places[2].setFaults(0, false, false)
 				req.IsRetry = true
 				res := change(t, places[2], req)
 				if wantValue(t, res, 0, "1"); res.IsDuplicate != taken {
 					t.Errorf("asked again: %+v", res)
 				}
-				places[0].set(0, false, false)
+				places[0].setFaults(0, false, false)
 				wantValue(t, change(t, places[0], request(item, 3, Change{IsIncrement: true, Delta: 1})), 0, "2")
 			})
 		})
@@ -370,23 +370,23 @@ func TestChangeThatWasNotSent(t *testing.T) {
 	bubble(t, func(t *testing.T) {
 		c := newFakeCluster(t, 5)
 		item, places := c.item("k", 3)
-		places[1].set(0, true, false)
-		places[2].set(0, false, true)
+		places[1].setFaults(0, true, false)
+		places[2].setFaults(0, false, true)
 		for _, known := range []bool{false, true} {
 			ctx, cancel := context.WithTimeout(t.Context(), time.Second)
 			begun := time.Now()
-			_, err := places[0].coord.Change(ctx, request(item, 1, putting("a", Condition{})))
+			_, err := places[0].coord.Change(ctx, request(item, 1, conditionalPut("a", Condition{})))
 			if took := time.Since(begun); !errors.Is(err, ErrTooFewLiveReplicas) || known != (took == 0) {
 				t.Errorf("known %t: %v after %v", known, err, took)
 			}
 			cancel()
-			c.see(places[1].id, Down)
-			c.see(places[2].id, Down)
+			c.setHealth(places[1].id, Down)
+			c.setHealth(places[2].id, Down)
 		}
-		if n := places[0].counts(register.Accept); n != 0 {
+		if n := places[0].messageCount(register.Accept); n != 0 {
 			t.Errorf("%d proposals were sent", n)
 		}
-		if _, err := places[3].coord.Change(t.Context(), request(item, 2, putting("a", Condition{}))); !errors.Is(err, ErrNotCoordinator) {
+		if _, err := places[3].coord.Change(t.Context(), request(item, 2, conditionalPut("a", Condition{}))); !errors.Is(err, ErrNotCoordinator) {
 			t.Errorf("a fallback coordinates: %v", err)
 		}
 	})
@@ -399,7 +399,7 @@ func TestCompetingProposers(t *testing.T) {
 		c := newFakeCluster(t, 3)
 		item, places := c.item("k", 3)
 		for i, n := range places {
-			n.set(time.Duration(i+1)*300*time.Microsecond, false, false)
+			n.setFaults(time.Duration(i+1)*300*time.Microsecond, false, false)
 		}
 		const each = 40
 		var both sync.WaitGroup
@@ -414,7 +414,7 @@ func TestCompetingProposers(t *testing.T) {
 						if value == "" {
 							condition = Condition{Kind: IfAbsent}
 						}
-						res := change(t, places[rival], request(item, rival<<14|1<<13|i<<7|try, putting(value+"x", condition)))
+						res := change(t, places[rival], request(item, rival<<14|1<<13|i<<7|try, conditionalPut(value+"x", condition)))
 						if res.RefusalReason == 0 {
 							break
 						}
@@ -423,7 +423,7 @@ func TestCompetingProposers(t *testing.T) {
 			})
 		}
 		both.Wait()
-		res := change(t, places[2], request(item, 1<<15, putting("", Condition{Kind: IfAbsent})))
+		res := change(t, places[2], request(item, 1<<15, conditionalPut("", Condition{Kind: IfAbsent})))
 		if got := len(valueOf(res.State)); got != 2*each {
 			t.Errorf("%d changes are there, want %d", got, 2*each)
 		}
@@ -437,12 +437,12 @@ func TestOvertakenChange(t *testing.T) {
 	bubble(t, func(t *testing.T) {
 		c := newFakeCluster(t, 3)
 		item, places := c.item("k", 3)
-		places[2].set(0, true, false)
-		places[1].when(func(m register.Message[causal.State]) time.Duration {
+		places[2].setFaults(0, true, false)
+		places[1].setVoteHook(func(m register.Message[causal.State]) time.Duration {
 			if m.Kind != register.Accept {
 				return 0
 			}
-			places[1].when(nil)
+			places[1].setVoteHook(nil)
 			return time.Hour
 		})
 		var first ChangeResult
@@ -471,10 +471,10 @@ func TestReportedStateIsChosen(t *testing.T) {
 		c := newFakeCluster(t, 3)
 		item, places := c.item("k", 3)
 		rival := func(n *fakeNode, value string) { // makes one owner accept a value
-			a, _ := n.answer(&VoteRequest{Item: item})
+			a, _ := n.handleVote(&VoteRequest{Item: item})
 			b := a.Promised.Next()
 			state := causal.ApplyRegisterWrite(causal.State{}, causal.Dot{Actor: 7, HLC: wallClock()}, causal.Write{Value: []byte(value)}, 0).WithBallot(b)
-			n.answer(&VoteRequest{Item: item, Message: register.Message[causal.State]{Kind: register.Accept, Ballot: b, Value: state}})
+			n.handleVote(&VoteRequest{Item: item, Message: register.Message[causal.State]{Kind: register.Accept, Ballot: b, Value: state}})
 		}
 		var mu sync.Mutex
 		proposals := map[register.Ballot]bool{}
@@ -514,12 +514,12 @@ func TestReportedStateIsChosen(t *testing.T) {
 		}
 		coord := newTestCoordinator(testOptions{Cluster: places[0].cluster(), Replicas: replicas})
 		defer coord.Close()
-		res, err := coord.Change(t.Context(), request(item, 1, putting("mine", Condition{Kind: IfAbsent})))
+		res, err := coord.Change(t.Context(), request(item, 1, conditionalPut("mine", Condition{Kind: IfAbsent})))
 		if err != nil || res.RefusalReason == 0 || valueOf(res.State) != "old" || len(proposals) != 4 {
 			t.Errorf("refused for reason %d with %q after %d proposals, %v", res.RefusalReason,
 				valueOf(res.State), len(proposals), err)
 		}
-		if got := latestOf(t, places[1], item); got != "old" {
+		if got := linearizableValue(t, places[1], item); got != "old" {
 			t.Errorf("%q is there", got)
 		}
 	})
@@ -547,23 +547,23 @@ func TestChangeReevaluationFails(t *testing.T) {
 			return max(h, wallClock()).Next(), nil
 		}})
 		defer coord.Close()
-		if _, err := coord.Change(t.Context(), request(item, 1, putting("a", Condition{}))); !errors.Is(err,
+		if _, err := coord.Change(t.Context(), request(item, 1, conditionalPut("a", Condition{}))); !errors.Is(err,
 			ErrOutcomeUnknown) || !errors.Is(err, broken) {
 			t.Errorf("%v", err)
 		}
-		if _, err := coord.Change(t.Context(), request(item, 2, putting("b", Condition{}))); err != broken {
+		if _, err := coord.Change(t.Context(), request(item, 2, conditionalPut("b", Condition{}))); err != broken {
 			t.Errorf("a change that was never judged: %v", err)
 		}
-		places[2].set(0, true, false) // force a read from the owner that accepted "a"
-		if got := latestOf(t, places[1], item); got != "a" {
+		places[2].setFaults(0, true, false) // force a read from the owner that accepted "a"
+		if got := linearizableValue(t, places[1], item); got != "a" {
 			t.Errorf("got %q", got)
 		}
 	})
 }
 
-// TestChangeByASlowClock checks that a coordinator with a slow clock exceeds another coordinator's
+// TestChangeWithSlowClock checks that a coordinator with a slow clock exceeds another coordinator's
 // ballots as soon as it observes them.
-func TestChangeByASlowClock(t *testing.T) {
+func TestChangeWithSlowClock(t *testing.T) {
 	bubble(t, func(t *testing.T) {
 		c := newFakeCluster(t, 3)
 		item, places := c.item("k", 3)
@@ -571,9 +571,9 @@ func TestChangeByASlowClock(t *testing.T) {
 			Cluster: places[1].cluster(), Replicas: places[1].replicas(), Now: func() time.Time { return time.Now().Add(-5 * time.Second) },
 		})
 		defer slow.Close()
-		before := change(t, places[0], request(item, 1, putting("a", Condition{}))).Dot
+		before := change(t, places[0], request(item, 1, conditionalPut("a", Condition{}))).Dot
 		begun := time.Now()
-		res, err := slow.Change(t.Context(), request(item, 2, putting("b", Condition{Kind: IfValue, Value: []byte("a")})))
+		res, err := slow.Change(t.Context(), request(item, 2, conditionalPut("b", Condition{Kind: IfValue, Value: []byte("a")})))
 		if err != nil || res.RefusalReason != 0 || res.Dot.HLC <= before.HLC ||
 			time.Since(begun) > 10*time.Millisecond {
 			t.Errorf("%+v, %v after %v", res, err, time.Since(begun))
@@ -600,14 +600,14 @@ func TestChangeAfterAHighPromise(t *testing.T) {
 		coord := newTestCoordinator(testOptions{Cluster: places[0].cluster(), Replicas: replicas})
 		defer coord.Close()
 		mended := register.Ballot{Number: uint64(causal.NewHLC(time.Now().Add(time.Second).UnixMilli(), 0)), Actor: 1}
-		places[2].answer(&VoteRequest{Item: item, Message: register.Message[causal.State]{Kind: register.Prepare, Ballot: mended}})
+		places[2].handleVote(&VoteRequest{Item: item, Message: register.Message[causal.State]{Kind: register.Prepare, Ballot: mended}})
 		other, _ := c.item("other", 3)
 		for i, it := range []causal.ItemKey{item, other, item} {
 			if i == 2 { // a competing proposer
-				places[1].answer(&VoteRequest{Item: item, Message: register.Message[causal.State]{Kind: register.Prepare, Ballot: register.Ballot{Number: uint64(wallClock()) + 50, Actor: 1}}})
+				places[1].handleVote(&VoteRequest{Item: item, Message: register.Message[causal.State]{Kind: register.Prepare, Ballot: register.Ballot{Number: uint64(wallClock()) + 50, Actor: 1}}})
 			}
 			begun := time.Now()
-			if _, err := coord.Change(t.Context(), request(it, i, putting("a", Condition{}))); err != nil || time.Since(begun) > 10*time.Millisecond {
+			if _, err := coord.Change(t.Context(), request(it, i, conditionalPut("a", Condition{}))); err != nil || time.Since(begun) > 10*time.Millisecond {
 				t.Errorf("change %d: %v after %v", i, err, time.Since(begun))
 			}
 			synctest.Wait()
@@ -615,7 +615,7 @@ func TestChangeAfterAHighPromise(t *testing.T) {
 	})
 }
 
-func TestFence(t *testing.T) {
+func TestFencingTokens(t *testing.T) {
 	bubble(t, func(t *testing.T) {
 		c := newFakeCluster(t, 3)
 		item, places := c.item("k", 3)
@@ -623,7 +623,7 @@ func TestFence(t *testing.T) {
 			fence   causal.HLC
 			refused Refusal
 		}{{5, 0}, {7, 0}, {6, StaleFencingToken}, {0, 0}, {6, StaleFencingToken}, {7, 0}} {
-			ch := putting(fmt.Sprint(i), Condition{})
+			ch := conditionalPut(fmt.Sprint(i), Condition{})
 			ch.FencingToken = step.fence
 			if res := change(t, places[i%3], request(item, i, ch)); res.RefusalReason != step.refused {
 				t.Errorf("change %d with token %d: %+v", i, step.fence, res)
@@ -636,24 +636,24 @@ func TestFence(t *testing.T) {
 // coordinator must learn the new epoch, contact both layouts and find the earlier write.
 func TestChangeDuringRebalance(t *testing.T) {
 	bubble(t, func(t *testing.T) {
-		m := newLateMove(t, func(m *fakeRebalance) []*fakeNode { return m.base })
+		m := newStaleEpochRebalance(t, func(m *fakeRebalance) []*fakeNode { return m.base })
 		at := m.both[0]
-		change(t, at, request(m.item, 1, putting("1", Condition{})))
+		change(t, at, request(m.item, 1, conditionalPut("1", Condition{})))
 		synctest.Wait()
 		for _, n := range m.base {
 			if n != at {
-				n.has(m.joint)
+				n.setEpoch(m.joint)
 			}
 		}
 		begun := time.Now()
 		wantValue(t, change(t, at, request(m.item, 2, Change{IsIncrement: true, Delta: 1})), 0, "2")
-		if at.learnt == 0 || at.ring() != m.joint || time.Since(begun) != 0 {
-			t.Errorf("asked for an epoch %d times, and took %v", at.learnt, time.Since(begun))
+		if at.epochFetches == 0 || at.currentEpoch() != m.joint || time.Since(begun) != 0 {
+			t.Errorf("asked for an epoch %d times, and took %v", at.epochFetches, time.Since(begun))
 		}
 		synctest.Wait()
-		for i, lost := range [][]*fakeNode{only(m.base, m.next), only(m.next, m.base)} {
+		for i, lost := range [][]*fakeNode{nodesExcept(m.base, m.next), nodesExcept(m.next, m.base)} {
 			for _, n := range lost {
-				n.set(0, true, false)
+				n.setFaults(0, true, false)
 			}
 			ctx, cancel := context.WithTimeout(t.Context(), time.Second)
 			if res, err := at.coord.Change(ctx,
@@ -662,7 +662,7 @@ func TestChangeDuringRebalance(t *testing.T) {
 			}
 			cancel()
 			for _, n := range lost {
-				n.set(0, false, false)
+				n.setFaults(0, false, false)
 			}
 		}
 		committed, err := m.joint.Commit()
@@ -670,14 +670,14 @@ func TestChangeDuringRebalance(t *testing.T) {
 			t.Fatal(err)
 		}
 		for _, n := range m.nodes {
-			n.has(committed)
+			n.setEpoch(committed)
 		}
-		if _, err := only(m.base, m.next)[0].coord.Change(t.Context(), request(m.item, 5, putting("x", Condition{}))); !errors.Is(err, ErrNotCoordinator) {
+		if _, err := nodesExcept(m.base, m.next)[0].coord.Change(t.Context(), request(m.item, 5, conditionalPut("x", Condition{}))); !errors.Is(err, ErrNotCoordinator) {
 			t.Errorf("an owner of the old layout coordinates: %v", err)
 		}
 		// The outcome of the other two changes is unknown to the caller. The acknowledged write
 		// must be present.
-		if n, _ := parseNumber(&change(t, only(m.next, m.base)[0],
+		if n, _ := parseNumber(&change(t, nodesExcept(m.next, m.base)[0],
 			request(m.item, 6, Change{IsIncrement: true, Delta: 1})).State.Versions[0], true); n < 3 || n > 5 {
 			t.Errorf("the number is %d after the move", n)
 		}

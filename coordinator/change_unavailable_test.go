@@ -15,11 +15,11 @@ import (
 
 var errFull = errors.New("the disk is full")
 
-// TestChangeWithUnableOwners checks that a change succeeds without owners that cannot vote or have
+// TestChangeWhenOwnersCannotAccept checks that a change succeeds without owners that cannot vote or have
 // a full disk, if the rest are a majority, and otherwise fails immediately. The outcome is unknown
 // only if an owner may have accepted the change, which can happen when a prepared ballot skips the
 // prepare phase.
-func TestChangeWithUnableOwners(t *testing.T) {
+func TestChangeWhenOwnersCannotAccept(t *testing.T) {
 	full, noVote := error(&CannotAcceptError{Err: errFull}), errors.New("the copy is being rebuilt")
 	for _, test := range []struct {
 		fail   []error // per owner
@@ -52,7 +52,7 @@ func TestChangeWithUnableOwners(t *testing.T) {
 				defer coord.Close()
 				for i, want := range []error{nil, test.first, test.second} {
 					begun := time.Now()
-					_, err := coord.Change(t.Context(), request(item, i, putting(fmt.Sprint(i), Condition{})))
+					_, err := coord.Change(t.Context(), request(item, i, conditionalPut(fmt.Sprint(i), Condition{})))
 					if took := time.Since(begun); !errors.Is(err, want) || took > 10*time.Millisecond {
 						t.Errorf("change %d: %v after %v, want %v", i, err, took, want)
 					}
@@ -66,9 +66,9 @@ func TestChangeWithUnableOwners(t *testing.T) {
 	}
 }
 
-// TestChangeThatDoesNotFit checks that an oversized write is rejected without affecting other
+// TestOversizedChangeIsRejected checks that an oversized write is rejected without affecting other
 // writes to the item.
-func TestChangeThatDoesNotFit(t *testing.T) {
+func TestOversizedChangeIsRejected(t *testing.T) {
 	bubble(t, func(t *testing.T) {
 		c := newFakeCluster(t, 3)
 		item, places := c.item("k", 3)
@@ -81,12 +81,12 @@ func TestChangeThatDoesNotFit(t *testing.T) {
 		}})
 		defer coord.Close()
 		for i, value := range []string{"a", "long", "b", "longer", "c"} {
-			res, err := coord.Change(t.Context(), request(item, i, putting(value, Condition{})))
+			res, err := coord.Change(t.Context(), request(item, i, conditionalPut(value, Condition{})))
 			if fits := len(value) <= 3; fits && (err != nil || valueOf(res.State) != value) || !fits && !errors.Is(err, large) {
 				t.Errorf("%s: %q, %v", value, valueOf(res.State), err)
 			}
 		}
-		if got := latestOf(t, places[1], item); got != "c" {
+		if got := linearizableValue(t, places[1], item); got != "c" {
 			t.Errorf("%q is there", got)
 		}
 	})

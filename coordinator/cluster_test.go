@@ -31,17 +31,17 @@ type fakeNode struct {
 	c        *fakeCluster
 	id       ring.NodeID
 	coord    *Coordinator
-	messages messages
+	messages asyncAdapter
 
 	mu     sync.Mutex
 	items  map[string]causal.State
 	hints  map[string]map[ring.NodeID]bool
 	health map[ring.NodeID]Health
 	actor  causal.Actor
-	owner  owner
+	owner  fakeAcceptor
 
-	epoch  *ring.Epoch // nil means the cluster's epoch
-	learnt int         // number of epoch fetches
+	epoch        *ring.Epoch // nil means the cluster's epoch
+	epochFetches int         // number of epoch fetches
 
 	delay   time.Duration // applied to every incoming message
 	down    bool          // refuses every message
@@ -90,8 +90,8 @@ func newFakeClusterIn(t *testing.T, replicas int, zones ...string) *fakeCluster 
 func (n *fakeNode) cluster() *fakeView {
 	return &fakeView{
 		self:       n.id,
-		epoch:      n.ring,
-		fetchEpoch: n.learn,
+		epoch:      n.currentEpoch,
+		fetchEpoch: n.fetchEpochFrom,
 		health: func(id ring.NodeID) Health {
 			n.mu.Lock()
 			defer n.mu.Unlock()
@@ -103,19 +103,19 @@ func (n *fakeNode) cluster() *fakeView {
 
 func (n *fakeNode) replicas() *fakeReplicas {
 	return &fakeReplicas{
-		createVersion: n.mint,
+		createVersion: n.createLocalVersion,
 		vote:          n.vote,
 		write: n.messages.write(func(ctx context.Context, id ring.NodeID, req WriteRequest) error {
 			to := n.c.nodes[id]
 			if !req.RelayVia.IsZero() {
-				if err := n.c.nodes[req.RelayVia].reach(ctx); err != nil {
+				if err := n.c.nodes[req.RelayVia].simulateDelivery(ctx); err != nil {
 					return err
 				}
 			}
-			if err := to.reach(ctx); err != nil {
+			if err := to.simulateDelivery(ctx); err != nil {
 				return err
 			}
-			if err := to.fence(req.Epoch, req.Item, req.Group); err != nil {
+			if err := to.checkItemEpoch(req.Epoch, req.Item, req.Group); err != nil {
 				return err
 			}
 			to.merge(req.Item, req.State, req.HintFor)
@@ -123,10 +123,10 @@ func (n *fakeNode) replicas() *fakeReplicas {
 		}),
 		read: n.messages.read(func(ctx context.Context, id ring.NodeID, req ReadRequest) (ReadReply, error) {
 			to := n.c.nodes[id]
-			if err := to.reach(ctx); err != nil {
+			if err := to.simulateDelivery(ctx); err != nil {
 				return ReadReply{}, err
 			}
-			if err := to.fence(req.Epoch, req.Item, req.Group); err != nil {
+			if err := to.checkItemEpoch(req.Epoch, req.Item, req.Group); err != nil {
 				return ReadReply{}, err
 			}
 			s := to.state(req.Item)
@@ -138,11 +138,11 @@ func (n *fakeNode) replicas() *fakeReplicas {
 		}),
 		scan: func(ctx context.Context, id ring.NodeID, req RangeRequest) (RangeReply, error) {
 			to := n.c.nodes[id]
-			if err := to.reach(ctx); err != nil {
+			if err := to.simulateDelivery(ctx); err != nil {
 				return RangeReply{}, err
 			}
 			first := ring.Token(binary.BigEndian.Uint64(append(bytes.Clone(req.Start), make([]byte, 8)...)))
-			if err := to.fenceAt(req.Epoch, req.Bucket, first, req.Group); err != nil {
+			if err := to.checkTokenEpoch(req.Epoch, req.Bucket, first, req.Group); err != nil {
 				return RangeReply{}, err
 			}
 			return to.scan(req), nil
@@ -154,8 +154,8 @@ func (n *fakeNode) replicas() *fakeReplicas {
 	}
 }
 
-// ring returns the node's current epoch.
-func (n *fakeNode) ring() *ring.Epoch {
+// currentEpoch returns the node's current epoch.
+func (n *fakeNode) currentEpoch() *ring.Epoch {
 	n.mu.Lock()
 	defer n.mu.Unlock()
 	if n.epoch != nil {
@@ -164,33 +164,33 @@ func (n *fakeNode) ring() *ring.Epoch {
 	return n.c.epoch
 }
 
-// has overrides the cluster's epoch for this node.
-func (n *fakeNode) has(e *ring.Epoch) {
+// setEpoch overrides the cluster's epoch for this node.
+func (n *fakeNode) setEpoch(e *ring.Epoch) {
 	n.mu.Lock()
 	defer n.mu.Unlock()
 	n.epoch = e
 }
 
-// learn fetches the epoch of another node, if that node is reachable.
-func (n *fakeNode) learn(ctx context.Context, from ring.NodeID, _ uint64) error {
+// fetchEpochFrom fetches the epoch of another node, if that node is reachable.
+func (n *fakeNode) fetchEpochFrom(ctx context.Context, from ring.NodeID, _ uint64) error {
 	n.mu.Lock()
-	n.learnt++
+	n.epochFetches++
 	n.mu.Unlock()
-	if err := n.c.nodes[from].reach(ctx); err != nil {
+	if err := n.c.nodes[from].simulateDelivery(ctx); err != nil {
 		return err
 	}
-	n.has(n.c.nodes[from].ring())
+	n.setEpoch(n.c.nodes[from].currentEpoch())
 	return nil
 }
 
 var errStale = errors.New("stale")
 
-func (n *fakeNode) fence(planned uint64, item causal.ItemKey, replicas int) error {
-	return n.fenceAt(planned, item.Bucket, ring.TokenOf(item.Bucket, item.Partition), replicas)
+func (n *fakeNode) checkItemEpoch(planned uint64, item causal.ItemKey, replicas int) error {
+	return n.checkTokenEpoch(planned, item.Bucket, ring.TokenOf(item.Bucket, item.Partition), replicas)
 }
 
-func (n *fakeNode) fenceAt(planned, bucket uint64, token ring.Token, replicas int) error {
-	e := n.ring()
+func (n *fakeNode) checkTokenEpoch(planned, bucket uint64, token ring.Token, replicas int) error {
+	e := n.currentEpoch()
 	switch e.FenceBucket(planned, e.PartitionOf(token), bucket, replicas) {
 	case ring.Stale:
 		return &StaleEpochError{Node: n.id, Epoch: e.Number, Err: errStale}
@@ -200,8 +200,8 @@ func (n *fakeNode) fenceAt(planned, bucket uint64, token ring.Token, replicas in
 	return nil
 }
 
-// reach simulates delivering a message to n, applying any injected failure or delay.
-func (n *fakeNode) reach(ctx context.Context) error {
+// simulateDelivery simulates delivering a message to n, applying any injected failure or delay.
+func (n *fakeNode) simulateDelivery(ctx context.Context) error {
 	n.mu.Lock()
 	down, silent, delay := n.down, n.silent, n.delay
 	n.mu.Unlock()
@@ -212,12 +212,12 @@ func (n *fakeNode) reach(ctx context.Context) error {
 		<-ctx.Done()
 		return ctx.Err()
 	}
-	return travel(ctx, delay)
+	return simulateLatency(ctx, delay)
 }
 
-// travel sleeps for d or until ctx is done. It creates no timer if d is zero, because the race
+// simulateLatency sleeps for d or until ctx is done. It creates no timer if d is zero, because the race
 // detector crashes when thousands of timers fire at once.
-func travel(ctx context.Context, d time.Duration) error {
+func simulateLatency(ctx context.Context, d time.Duration) error {
 	if d == 0 {
 		return ctx.Err()
 	}
@@ -229,7 +229,7 @@ func travel(ctx context.Context, d time.Duration) error {
 	}
 }
 
-func (n *fakeNode) mint(_ context.Context, req CreateVersionRequest) (CreatedVersion, error) {
+func (n *fakeNode) createLocalVersion(_ context.Context, req CreateVersionRequest) (CreatedVersion, error) {
 	n.c.mu.Lock()
 	n.c.hlc = n.c.hlc.Next()
 	h := n.c.hlc
@@ -343,8 +343,8 @@ func (c *fakeCluster) item(name string, n int) (causal.ItemKey, []*fakeNode) {
 	return item, out
 }
 
-// see sets the health that every node reports for id.
-func (c *fakeCluster) see(id ring.NodeID, h Health) {
+// setHealth sets the health that every node reports for id.
+func (c *fakeCluster) setHealth(id ring.NodeID, h Health) {
 	for _, n := range c.nodes {
 		n.mu.Lock()
 		n.health[id] = h

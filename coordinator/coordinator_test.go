@@ -56,8 +56,8 @@ func TestFallbackReplacesDownOwner(t *testing.T) {
 	bubble(t, func(t *testing.T) {
 		c := newFakeCluster(t, 5)
 		item, places := c.item("k", 3)
-		c.see(places[1].id, Down)
-		c.see(places[2].id, Down)
+		c.setHealth(places[1].id, Down)
+		c.setHealth(places[2].id, Down)
 		res := put(t, places[0], PutRequest{Item: item, Group: 3, W: 3, Write: write(1, "v", causal.Past{})})
 		if res.Received != 3 || res.Fallbacks != 2 {
 			t.Errorf("received %d of which %d fallbacks, want 3 and 2", res.Received, res.Fallbacks)
@@ -72,7 +72,7 @@ func TestFallbackReplacesDownOwner(t *testing.T) {
 	})
 }
 
-func TestAConnectionThatIsRefusedCallsAFallbackAtOnce(t *testing.T) {
+func TestRefusedConnectionUsesFallbackImmediately(t *testing.T) {
 	bubble(t, func(t *testing.T) {
 		c := newFakeCluster(t, 5)
 		item, places := c.item("k", 3)
@@ -105,8 +105,8 @@ func TestRefusedStrictWriteHasNoEffect(t *testing.T) {
 	bubble(t, func(t *testing.T) {
 		c := newFakeCluster(t, 5)
 		item, places := c.item("k", 3)
-		c.see(places[1].id, Down)
-		c.see(places[2].id, Down)
+		c.setHealth(places[1].id, Down)
+		c.setHealth(places[2].id, Down)
 		_, err := places[0].coord.Put(t.Context(), PutRequest{Item: item, Group: 3, W: 2, Strict: true, Write: write(1, "v", causal.Past{})})
 		var q *QuorumError
 		if !errors.As(err, &q) || !errors.Is(err, ErrTooFewLiveReplicas) || q.Required != 2 || q.Live != 1 {
@@ -176,7 +176,7 @@ func TestOnlyEligibleNodesCoordinate(t *testing.T) {
 			!slices.Equal(route.HealthyNodes, []ring.NodeID{places[0].id, places[1].id}) {
 			t.Errorf("route %+v, want owner then fallback", route)
 		}
-		c.see(places[0].id, Down)
+		c.setHealth(places[0].id, Down)
 		put(t, places[1], PutRequest{Item: item, Group: 1, W: 1, Write: write(1, "v", causal.Past{})})
 		if got := places[1].hinted(item); !slices.Equal(got, []ring.NodeID{places[0].id}) {
 			t.Errorf("the fallback's own copy is a hint for %v, want the owner that is down", got)
@@ -214,7 +214,7 @@ func TestGetRepairsDivergentReplicas(t *testing.T) {
 	})
 }
 
-func TestAReadThatCantBeMadeStableFails(t *testing.T) {
+func TestReadFailsIfWriteBackFails(t *testing.T) {
 	bubble(t, func(t *testing.T) {
 		c := newFakeCluster(t, 3)
 		item, places := c.item("k", 3)
@@ -237,7 +237,7 @@ func createVersionOn(s causal.State, actor causal.Actor, ms int64, w causal.Writ
 	return s
 }
 
-func TestALateAnswerIsRepairedAfterTheReply(t *testing.T) {
+func TestLateReplicaIsRepairedAfterReply(t *testing.T) {
 	bubble(t, func(t *testing.T) {
 		c := newFakeCluster(t, 3)
 		item, places := c.item("k", 3)
@@ -280,13 +280,13 @@ func TestSlowReplicaIsHedged(t *testing.T) {
 	})
 }
 
-func TestASloppyReadSeesWhatASloppyWriteLeftOnFallbacks(t *testing.T) {
+func TestSloppyReadSeesWritesOnFallbacks(t *testing.T) {
 	bubble(t, func(t *testing.T) {
 		c := newFakeCluster(t, 5)
 		item, places := c.item("k", 3)
 		for _, n := range places[:3] {
 			n.down = true
-			c.see(n.id, Down)
+			c.setHealth(n.id, Down)
 		}
 		put(t, places[3], PutRequest{Item: item, Group: 3, W: 2, Write: write(1, "v", causal.Past{})})
 		for _, from := range places[3:] {
@@ -302,7 +302,7 @@ func TestASloppyReadSeesWhatASloppyWriteLeftOnFallbacks(t *testing.T) {
 	})
 }
 
-func TestARetryMakesNoSecondVersion(t *testing.T) {
+func TestRetryCreatesNoDuplicateVersion(t *testing.T) {
 	bubble(t, func(t *testing.T) {
 		c := newFakeCluster(t, 5)
 		item, places := c.item("k", 3)
@@ -352,13 +352,13 @@ func TestSlowNodesAreTriedLast(t *testing.T) {
 				outsider = n
 			}
 		}
-		c.see(places[0].id, Slow)
+		c.setHealth(places[0].id, Slow)
 		route := outsider.coord.Route(item, 1, false)
 		if !slices.Equal(route.HealthyNodes, []ring.NodeID{places[1].id}) ||
 			!slices.Equal(route.SlowNodes, []ring.NodeID{places[0].id}) {
 			t.Errorf("route %+v, want the fallback first and the slow owner last", route)
 		}
-		c.see(places[1].id, Slow)
+		c.setHealth(places[1].id, Slow)
 		route = outsider.coord.Route(item, 1, false)
 		if len(route.HealthyNodes) != 0 || len(route.SlowNodes) != 2 {
 			t.Errorf("route %+v, want both as the last resort", route)
@@ -375,7 +375,7 @@ func TestSlowNodesAreUsedWhenAllAreSlow(t *testing.T) {
 		c := newFakeCluster(t, 5)
 		item, places := c.item("k", 3)
 		for _, n := range c.nodes {
-			c.see(n.id, Slow)
+			c.setHealth(n.id, Slow)
 		}
 		res := put(t, places[0], PutRequest{Item: item, Group: 3, W: 3, Write: write(1, "v", causal.Past{})})
 		if res.Fallbacks != 0 {
@@ -387,7 +387,7 @@ func TestSlowNodesAreUsedWhenAllAreSlow(t *testing.T) {
 	})
 }
 
-func TestCloseEndsARequestThatWaits(t *testing.T) {
+func TestCloseFailsPendingRequest(t *testing.T) {
 	bubble(t, func(t *testing.T) {
 		c := newFakeCluster(t, 3)
 		item, places := c.item("k", 3)
@@ -419,7 +419,7 @@ func TestCloseEndsARequestThatWaits(t *testing.T) {
 }
 
 // A skewed wall clock must not affect message deadlines.
-func TestMessagesDoNotLiveByTheWallClock(t *testing.T) {
+func TestMessageDeadlinesIgnoreWallClock(t *testing.T) {
 	bubble(t, func(t *testing.T) {
 		c := newFakeCluster(t, 3)
 		item, places := c.item("k", 3)

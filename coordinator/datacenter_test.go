@@ -16,9 +16,9 @@ import (
 // and "us". There are two more nodes in "eu".
 type fakeDatacenters struct {
 	*fakeCluster
-	item   causal.ItemKey
-	eu, us []*fakeNode // owners
-	idle   *fakeNode   // a non-owner in eu
+	item     causal.ItemKey
+	eu, us   []*fakeNode // owners
+	nonOwner *fakeNode   // a non-owner in eu
 }
 
 func newFakeDatacenters(t *testing.T) *fakeDatacenters {
@@ -31,7 +31,7 @@ func newFakeDatacenters(t *testing.T) *fakeDatacenters {
 		name, _ := c.epoch.DatacenterOf(id)
 		switch {
 		case !c.epoch.IsOwner(p, 6, id):
-			c.idle = c.nodes[id]
+			c.nonOwner = c.nodes[id]
 		case name == "eu":
 			c.eu = append(c.eu, c.nodes[id])
 		default:
@@ -52,8 +52,8 @@ func (c *fakeDatacenters) get(level int) GetRequest {
 	return GetRequest{Item: c.item, Group: 6, R: level, Explain: true}
 }
 
-// lose makes nodes stop responding without marking them as down.
-func lose(nodes ...*fakeNode) {
+// makeUnresponsive makes nodes stop responding without marking them as down.
+func makeUnresponsive(nodes ...*fakeNode) {
 	for _, n := range nodes {
 		n.mu.Lock()
 		n.silent = true
@@ -61,9 +61,9 @@ func lose(nodes ...*fakeNode) {
 	}
 }
 
-func (c *fakeDatacenters) seeDown(nodes ...*fakeNode) {
+func (c *fakeDatacenters) markDown(nodes ...*fakeNode) {
 	for _, n := range nodes {
-		c.see(n.id, Down)
+		c.setHealth(n.id, Down)
 	}
 }
 
@@ -89,7 +89,7 @@ func TestLocalLevelsIgnoreRemoteOwners(t *testing.T) {
 		if got := holders(c.eu, c.item, "b") + holders(c.us, c.item, "b"); got != 6 {
 			t.Errorf("%d owners hold it, want all", got)
 		}
-		lose(c.us...)
+		makeUnresponsive(c.us...)
 		for _, level := range []int{ring.LocalOne, ring.LocalQuorum} {
 			res := put(t, c.eu[0], c.put(byte(3-level), level))
 			if want := ring.RequiredResponses(level, 3); res.Required != want || res.Received < want ||
@@ -116,7 +116,7 @@ func TestLocalLevelsIgnoreRemoteOwners(t *testing.T) {
 func TestDatacenterLevelsReportShortfall(t *testing.T) {
 	bubble(t, func(t *testing.T) {
 		c := newFakeDatacenters(t)
-		c.seeDown(c.us[0], c.us[2])
+		c.markDown(c.us[0], c.us[2])
 		for _, n := range []*fakeNode{c.eu[0], c.us[1]} {
 			_, err := n.coord.Put(t.Context(), c.put(1, ring.EachQuorum))
 			wantQuorum(t, err, ErrTooFewLiveReplicas, "us", 2, 0, 1)
@@ -167,16 +167,16 @@ func TestWritesAreForwardedLocally(t *testing.T) {
 	bubble(t, func(t *testing.T) {
 		c := newFakeDatacenters(t)
 		near := func(id ring.NodeID) bool { return slices.Contains(c.eu, c.nodes[id]) }
-		local, err := c.idle.coord.RouteByDatacenter(PutRequest{Item: c.item, Group: 6, W: ring.LocalQuorum})
+		local, err := c.nonOwner.coord.RouteByDatacenter(PutRequest{Item: c.item, Group: 6, W: ring.LocalQuorum})
 		if err != nil || local.IsOwner || local.LocalFallback || len(local.HealthyNodes) != 3 ||
 			!near(local.HealthyNodes[0]) || !near(local.HealthyNodes[2]) {
 			t.Errorf("local: %+v, %v", local, err)
 		}
-		each, err := c.idle.coord.RouteByDatacenter(PutRequest{Item: c.item, Group: 6, W: ring.EachQuorum})
+		each, err := c.nonOwner.coord.RouteByDatacenter(PutRequest{Item: c.item, Group: 6, W: ring.EachQuorum})
 		if err != nil || each.Required != 2 || each.NumLive != 3 {
 			t.Errorf("each: %+v, %v", each, err)
 		}
-		for _, r := range []Route{each, c.idle.coord.Route(c.item, 6, true)} {
+		for _, r := range []Route{each, c.nonOwner.coord.Route(c.item, 6, true)} {
 			if len(r.HealthyNodes) != 6 || !near(r.HealthyNodes[0]) || !near(r.HealthyNodes[2]) ||
 				near(r.HealthyNodes[3]) {
 				t.Errorf("want the near ones first: %+v", r)
@@ -192,7 +192,7 @@ func TestReadsPreferLocalOwners(t *testing.T) {
 		c := newFakeDatacenters(t)
 		put(t, c.eu[0], c.put(1, 6))
 		asked := func() (far int) {
-			got, err := c.idle.coord.Get(t.Context(), c.get(3))
+			got, err := c.nonOwner.coord.Get(t.Context(), c.get(3))
 			if err != nil {
 				t.Fatal(err)
 			}
@@ -206,19 +206,19 @@ func TestReadsPreferLocalOwners(t *testing.T) {
 		if far := asked(); far != 0 {
 			t.Errorf("%d far nodes were asked", far)
 		}
-		c.see(c.eu[1].id, Slow)
+		c.setHealth(c.eu[1].id, Slow)
 		if far := asked(); far != 1 {
 			t.Errorf("%d far nodes were asked in the place of a slow one, want 1", far)
 		}
 	})
 }
 
-// TestReadsOfEachDatacenterBringTheNewest checks that an EachQuorum read writes a value held in
+// TestEachQuorumReadRepairsAllDatacenters checks that an EachQuorum read writes a value held in
 // only one datacenter back to a majority in each before it replies.
-func TestReadsOfEachDatacenterBringTheNewest(t *testing.T) {
+func TestEachQuorumReadRepairsAllDatacenters(t *testing.T) {
 	bubble(t, func(t *testing.T) {
 		c := newFakeDatacenters(t)
-		lose(c.us...)
+		makeUnresponsive(c.us...)
 		put(t, c.eu[0], c.put(1, ring.LocalQuorum))
 		for _, n := range c.us {
 			n.mu.Lock()
@@ -258,17 +258,17 @@ func TestLocalLevelsDuringRebalance(t *testing.T) {
 				comes = n
 			}
 		}
-		lose(c.us...)
+		makeUnresponsive(c.us...)
 		put(t, c.eu[0], c.put(1, ring.LocalQuorum))
-		c.seeDown(c.eu[1])
+		c.markDown(c.eu[1])
 		put(t, c.eu[0], c.put(2, ring.LocalQuorum)) // needs both the leaving and the joining owner
 		for _, lost := range []*fakeNode{leaves, comes} {
-			c.seeDown(lost)
+			c.markDown(lost)
 			_, err := c.eu[0].coord.Put(t.Context(), c.put(3, ring.LocalQuorum))
 			wantQuorum(t, err, ErrTooFewLiveReplicas, "eu", 2, 0, 1)
 			_, err = c.eu[0].coord.Get(t.Context(), c.get(ring.LocalQuorum))
 			wantQuorum(t, err, ErrTooFewLiveReplicas, "eu", 2, 0, 1)
-			c.see(lost.id, Up)
+			c.setHealth(lost.id, Up)
 		}
 	})
 }
@@ -282,11 +282,11 @@ func TestRestoreByDatacenter(t *testing.T) {
 		synctest.Wait()
 		req := WriteToOwnersRequest{W: ring.LocalQuorum,
 			WriteRequest: WriteRequest{Item: c.item, Group: 6, State: c.eu[0].state(c.item)}}
-		c.seeDown(c.us[0])
+		c.markDown(c.us[0])
 		if err := c.eu[0].coord.WriteToOwners(t.Context(), req); err != nil {
 			t.Error(err)
 		}
-		c.seeDown(c.us[1])
+		c.markDown(c.us[1])
 		if err := c.eu[0].coord.WriteToOwners(t.Context(), req); !errors.Is(err, ErrOutcomeUnknown) {
 			t.Errorf("with one of three owners in us: %v", err)
 		}
@@ -324,7 +324,7 @@ func TestRemoteOwnersAreNotSlow(t *testing.T) {
 			n.delay = 0
 		}
 		c.eu[1].delay = rtt
-		c.seeDown(c.us[0], c.us[1])
+		c.markDown(c.us[0], c.us[1])
 		put(t, c.eu[0], c.put(2, 6))
 		if late != 1 {
 			t.Errorf("%d late, want the near one", late)
@@ -351,15 +351,15 @@ func TestLocalLevelsWhileDatacentersAreNamed(t *testing.T) {
 		}
 		item, _ := c.item("k", 6)
 		write := PutRequest{Item: item, Group: 6, W: ring.LocalQuorum, Write: write(1, "v", causal.Past{})}
-		lose(c.nodes[c.ids[4]], c.nodes[c.ids[5]])
+		makeUnresponsive(c.nodes[c.ids[4]], c.nodes[c.ids[5]])
 		put(t, c.nodes[c.ids[0]], write)
 		got, err := c.nodes[c.ids[1]].coord.Get(t.Context(), GetRequest{Item: item, Group: 6, R: ring.LocalQuorum})
 		if err != nil || !slices.Equal(values(got.State), []string{"v"}) {
 			t.Errorf("%v, %v", values(got.State), err)
 		}
-		c.see(c.ids[3], Down)
-		c.see(c.ids[4], Down)
-		c.see(c.ids[5], Down)
+		c.setHealth(c.ids[3], Down)
+		c.setHealth(c.ids[4], Down)
+		c.setHealth(c.ids[5], Down)
 		if _, err := c.nodes[c.ids[0]].coord.Put(t.Context(), write); !errors.Is(err, ErrTooFewLiveReplicas) {
 			t.Errorf("with three of the six that were together: %v", err)
 		}

@@ -10,10 +10,10 @@ import (
 	"github.com/starling-db/starling/internal/register"
 )
 
-// noon is the base timestamp of the evaluation tests, in milliseconds.
-const noon = 1_000_000
+// baseMillis is the base timestamp of the evaluation tests, in milliseconds.
+const baseMillis = 1_000_000
 
-func askedAt(ms int64, seq byte) causal.RequestID {
+func requestIDAt(ms int64, seq byte) causal.RequestID {
 	id, err := causal.NewRequestID(ms, bytes.NewReader([]byte{9: seq}))
 	if err != nil {
 		panic(err)
@@ -26,16 +26,16 @@ func dotAt(ms int64) causal.Dot { return causal.Dot{Actor: 1, HLC: causal.NewHLC
 func TestEvaluate(t *testing.T) {
 	none := causal.State{}
 	made := func(value string, w causal.Write, fence causal.HLC) causal.State {
-		w.RequestID, w.Value = askedAt(noon, 1), []byte(value)
-		return causal.ApplyRegisterWrite(none, dotAt(noon), w, fence)
+		w.RequestID, w.Value = requestIDAt(baseMillis, 1), []byte(value)
+		return causal.ApplyRegisterWrite(none, dotAt(baseMillis), w, fence)
 	}
 	seven := made("7", causal.Write{}, 0)
 	gone := made("", causal.Write{Tombstone: true}, 0)
 	expired := made("7", causal.Write{TTL: time.Millisecond}, 0)
 	locked := made("7", causal.Write{}, 50)
-	noted := causal.RecordRejection(seven, dotAt(noon), askedAt(noon, 2))
-	seen := causal.NewPast([]causal.Dot{dotAt(noon)}, nil)
-	old := causal.NewPast([]causal.Dot{dotAt(noon - 1)}, nil)
+	noted := causal.RecordRejection(seven, dotAt(baseMillis), requestIDAt(baseMillis, 2))
+	seen := causal.NewPast([]causal.Dot{dotAt(baseMillis)}, nil)
+	old := causal.NewPast([]causal.Dot{dotAt(baseMillis - 1)}, nil)
 	put := causal.Write{Value: []byte("new")}
 	with := func(context causal.Past) causal.Write { return causal.Write{Value: []byte("new"), Context: context} }
 	ifSeen := func(context causal.Past) Change {
@@ -59,16 +59,16 @@ func TestEvaluate(t *testing.T) {
 		{"present, nothing there", none, Change{Write: put, If: Condition{Kind: IfPresent}}, register.Refuse, ConditionFalse, ""},
 		{"present, deleted", gone, Change{Write: put, If: Condition{Kind: IfPresent}}, register.Refuse, ConditionFalse, ""},
 		{"present, expired: no slower clock may show it again", expired, Change{Write: put, If: Condition{Kind: IfPresent}}, register.RecordRefusal, ConditionFalse, ""},
-		{"that version", seven, Change{Write: put, If: Condition{Kind: IfVersion, Version: dotAt(noon)}}, register.Apply, 0, "new"},
-		{"that version, with a note", noted, Change{Write: put, If: Condition{Kind: IfVersion, Version: dotAt(noon)}}, register.Apply, 0, "new"},
-		{"another version", seven, Change{Write: put, If: Condition{Kind: IfVersion, Version: dotAt(noon - 1)}}, register.Refuse, ConditionFalse, "7"},
-		{"that version, deleted", gone, Change{Write: put, If: Condition{Kind: IfVersion, Version: dotAt(noon)}}, register.Refuse, ConditionFalse, ""},
+		{"that version", seven, Change{Write: put, If: Condition{Kind: IfVersion, Version: dotAt(baseMillis)}}, register.Apply, 0, "new"},
+		{"that version, with a note", noted, Change{Write: put, If: Condition{Kind: IfVersion, Version: dotAt(baseMillis)}}, register.Apply, 0, "new"},
+		{"another version", seven, Change{Write: put, If: Condition{Kind: IfVersion, Version: dotAt(baseMillis - 1)}}, register.Refuse, ConditionFalse, "7"},
+		{"that version, deleted", gone, Change{Write: put, If: Condition{Kind: IfVersion, Version: dotAt(baseMillis)}}, register.Refuse, ConditionFalse, ""},
 		{"that value", seven, Change{Write: put, If: Condition{Kind: IfValue, Value: []byte("7")}}, register.Apply, 0, "new"},
 		{"another value", seven, Change{Write: put, If: Condition{Kind: IfValue, Value: []byte("8")}}, register.Refuse, ConditionFalse, "7"},
 		{"an empty value, nothing there", none, Change{Write: put, If: Condition{Kind: IfValue}}, register.Refuse, ConditionFalse, ""},
 		{"seen", seven, Change{Write: with(seen), If: Condition{Kind: IfLatestSeen}}, register.Apply, 0, "new"},
 		{"seen by its request id", seven, Change{Write: with(causal.NewPast(nil,
-			[]causal.RequestID{askedAt(noon, 1)})), If: Condition{Kind: IfLatestSeen}}, register.Apply, 0, "new"},
+			[]causal.RequestID{requestIDAt(baseMillis, 1)})), If: Condition{Kind: IfLatestSeen}}, register.Apply, 0, "new"},
 		{"seen something older", seven, Change{Write: with(old), If: Condition{Kind: IfLatestSeen}},
 			register.Refuse, ConditionFalse, "7"},
 		{"seen before it was deleted", gone, Change{Write: with(old), If: Condition{Kind: IfLatestSeen}},
@@ -96,10 +96,10 @@ func TestEvaluate(t *testing.T) {
 		{"a condition of a kind that is not known", seven, Change{Write: put, If: Condition{Kind: 99}}, register.Refuse, ConditionFalse, "7"},
 	} {
 		t.Run(c.name, func(t *testing.T) {
-			c.change.Write.RequestID = askedAt(noon+5, 9)
-			got := c.change.evaluate(c.base, dotAt(noon+5), false)
+			c.change.Write.RequestID = requestIDAt(baseMillis+5, 9)
+			got := c.change.evaluate(c.base, dotAt(baseMillis+5), false)
 			value := ""
-			if last, present := lastVersion(got.state, causal.NewHLC(noon+5, 0)); present {
+			if last, present := lastVersion(got.state, causal.NewHLC(baseMillis+5, 0)); present {
 				value = string(last.Value)
 			}
 			if got.decision != c.ruling || got.reason != c.why || value != c.value || got.requestIDExpired {
@@ -110,7 +110,7 @@ func TestEvaluate(t *testing.T) {
 			}
 			// For a retry, an earlier attempt may still take effect. The refusal is therefore
 			// recorded, and applies to any further attempt.
-			noted := c.change.evaluate(c.base, dotAt(noon+5), true)
+			noted := c.change.evaluate(c.base, dotAt(baseMillis+5), true)
 			if noted.decision != register.RecordRefusal || noted.reason != c.why {
 				t.Fatalf("again: %+v", noted)
 			}
@@ -118,7 +118,7 @@ func TestEvaluate(t *testing.T) {
 			if c.why == StaleFencingToken { // a token stays stale
 				why = StaleFencingToken
 			}
-			if once := c.change.evaluate(noted.state, dotAt(noon+6),
+			if once := c.change.evaluate(noted.state, dotAt(baseMillis+6),
 				true); once.decision != register.AlreadyRefused || once.reason != why {
 				t.Errorf("once more: %+v", once)
 			}
@@ -130,20 +130,20 @@ func TestEvaluate(t *testing.T) {
 // writes make its condition false, that a fencing token survives writes without one, and that a
 // request that is too old is not evaluated.
 func TestEvaluateDeduplicatesRequests(t *testing.T) {
-	first := Change{Write: causal.Write{RequestID: askedAt(noon, 1)}, If: Condition{Kind: IfAbsent}, FencingToken: 50}
-	second := Change{Write: causal.Write{RequestID: askedAt(noon+1, 2)}}
-	state := second.evaluate(first.evaluate(causal.State{}, dotAt(noon), false).state, dotAt(noon+1), false).state
-	if got := first.evaluate(state, dotAt(noon+2), true); got.decision != register.AlreadyApplied ||
+	first := Change{Write: causal.Write{RequestID: requestIDAt(baseMillis, 1)}, If: Condition{Kind: IfAbsent}, FencingToken: 50}
+	second := Change{Write: causal.Write{RequestID: requestIDAt(baseMillis+1, 2)}}
+	state := second.evaluate(first.evaluate(causal.State{}, dotAt(baseMillis), false).state, dotAt(baseMillis+1), false).state
+	if got := first.evaluate(state, dotAt(baseMillis+2), true); got.decision != register.AlreadyApplied ||
 		got.reason != NotRefused {
 		t.Errorf("a change that comes once more: %+v", got)
 	}
-	third := Change{Write: causal.Write{RequestID: askedAt(noon+2, 3)}, FencingToken: 49}
-	if got := third.evaluate(state, dotAt(noon+2), false); got.reason != StaleFencingToken {
+	third := Change{Write: causal.Write{RequestID: requestIDAt(baseMillis+2, 3)}, FencingToken: 49}
+	if got := third.evaluate(state, dotAt(baseMillis+2), false); got.reason != StaleFencingToken {
 		t.Errorf("the token of the write before the last one was forgotten: %+v", got)
 	}
 	for _, again := range []bool{false, true} {
-		late := Change{Write: causal.Write{RequestID: askedAt(noon+3, 4)}}
-		if got := late.evaluate(state, dotAt(noon+4+causal.RetryWindow.Milliseconds()), again); !got.requestIDExpired ||
+		late := Change{Write: causal.Write{RequestID: requestIDAt(baseMillis+3, 4)}}
+		if got := late.evaluate(state, dotAt(baseMillis+4+causal.RetryWindow.Milliseconds()), again); !got.requestIDExpired ||
 			got.decision != register.Refuse {
 			t.Errorf("a request of a minute ago: %+v", got)
 		}

@@ -62,7 +62,7 @@ func TestGetOfAnExpiredItem(t *testing.T) {
 }
 
 // Only the coordinator's clock determines whether a value has expired.
-func TestExpiryIsByTheCoordinatorsClock(t *testing.T) {
+func TestExpiryUsesCoordinatorClock(t *testing.T) {
 	bubble(t, func(t *testing.T) {
 		c := newFakeCluster(t, 3)
 		item, places := c.item("p", 3)
@@ -87,7 +87,7 @@ func TestExpiryIsByTheCoordinatorsClock(t *testing.T) {
 }
 
 // Like deleted items, expired items do not count toward the limit or end a page.
-func TestALimitCountsNoExpiredItems(t *testing.T) {
+func TestLimitExcludesExpiredItems(t *testing.T) {
 	bubble(t, func(t *testing.T) {
 		c := newFakeCluster(t, 3)
 		item, places := c.item("p", 3)

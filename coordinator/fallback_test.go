@@ -22,7 +22,7 @@ func TestReadsUseSameFallbacksAsWrites(t *testing.T) {
 					if down>>owner&1 != 0 {
 						health = Down
 					}
-					c.see(places[owner].id, health)
+					c.setHealth(places[owner].id, health)
 				}
 				pl := coord.itemPlacement(item, 3, nil)
 				pl.selfIndex = -1      // ignore the coordinator's priority as a fallback
@@ -51,7 +51,7 @@ func TestReadsUseSameFallbacksAsWrites(t *testing.T) {
 				}
 			}
 			for _, n := range places {
-				c.see(n.id, Up)
+				c.setHealth(n.id, Up)
 			}
 		}
 		if far == 0 {

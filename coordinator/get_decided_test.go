@@ -36,7 +36,7 @@ func TestProposalsAreResolved(t *testing.T) {
 		coord := newTestCoordinator(testOptions{Cluster: places[0].cluster(), Replicas: replicas})
 		defer coord.Close()
 		for i, want := range []error{nil, errFull} {
-			if _, err := coord.Change(t.Context(), request(item, i, putting("v", Condition{}))); !errors.Is(err, want) {
+			if _, err := coord.Change(t.Context(), request(item, i, conditionalPut("v", Condition{}))); !errors.Is(err, want) {
 				t.Fatalf("change %d: %v, want %v", i, err, want)
 			}
 			synctest.Wait()
@@ -49,14 +49,14 @@ func TestProposalsAreResolved(t *testing.T) {
 }
 
 // Once GetResolvingProposal has returned an older state, a delayed proposal cannot reach a majority.
-func TestGetDecidedFencesAProposalInFlight(t *testing.T) {
+func TestGetResolvingProposalFencesDelayedProposal(t *testing.T) {
 	bubble(t, func(t *testing.T) {
 		c := newFakeCluster(t, 3)
 		item, places := c.item("k", 3)
 		replicas := places[0].replicas()
 		coord := newTestCoordinator(testOptions{Cluster: places[0].cluster(), Replicas: replicas})
 		defer coord.Close()
-		first, err := coord.Change(t.Context(), request(item, 0, putting("first", Condition{})))
+		first, err := coord.Change(t.Context(), request(item, 0, conditionalPut("first", Condition{})))
 		if err != nil {
 			t.Fatal(err)
 		}

@@ -17,7 +17,7 @@ import (
 	"github.com/starling-db/starling/ring"
 )
 
-func latestOf(t *testing.T, n *fakeNode, item causal.ItemKey) string {
+func linearizableValue(t *testing.T, n *fakeNode, item causal.ItemKey) string {
 	t.Helper()
 	res, err := n.coord.GetLinearizable(t.Context(), GetRequest{Item: item, Group: 3})
 	if err != nil {
@@ -26,48 +26,48 @@ func latestOf(t *testing.T, n *fakeNode, item causal.ItemKey) string {
 	return valueOf(res.State)
 }
 
-// TestGetLatestTakesOneRoundTrip checks that a linearizable read takes one round trip from any
+// TestGetLinearizableTakesOneRoundTrip checks that a linearizable read takes one round trip from any
 // node, even if one owner is unresponsive.
-func TestGetLatestTakesOneRoundTrip(t *testing.T) {
+func TestGetLinearizableTakesOneRoundTrip(t *testing.T) {
 	bubble(t, func(t *testing.T) {
 		c := newFakeCluster(t, 5)
 		item, places := c.item("k", 3)
-		if got := latestOf(t, places[0], item); got != "" {
+		if got := linearizableValue(t, places[0], item); got != "" {
 			t.Errorf("an item that was never written is %q", got)
 		}
-		change(t, places[0], request(item, 1, putting("a", Condition{})))
+		change(t, places[0], request(item, 1, conditionalPut("a", Condition{})))
 		synctest.Wait()
 		for _, away := range []int{3, 2, 1, 0} {
 			for i, n := range places {
-				n.set(10*time.Millisecond, false, i == away)
+				n.setFaults(10*time.Millisecond, false, i == away)
 			}
 			for _, by := range []int{1, 4} {
 				begun := time.Now()
-				if got := latestOf(t, places[by], item); got != "a" || time.Since(begun) != 10*time.Millisecond {
+				if got := linearizableValue(t, places[by], item); got != "a" || time.Since(begun) != 10*time.Millisecond {
 					t.Errorf("without owner %d: %q after %v", away, got, time.Since(begun))
 				}
 			}
 		}
-		if n := places[1].counts(register.Accept); n != 1 {
+		if n := places[1].messageCount(register.Accept); n != 1 {
 			t.Errorf("reads had an owner accept %d times", n-1)
 		}
 	})
 }
 
-// TestGetLatestHelps starts with a change that only one owner has accepted. A read that sees it
+// TestGetLinearizableCompletesPartialWrite starts with a change that only one owner has accepted. A read that sees it
 // must get a second owner to accept it before returning, so that a later read without the first
 // owner sees it too.
-func TestGetLatestHelps(t *testing.T) {
+func TestGetLinearizableCompletesPartialWrite(t *testing.T) {
 	bubble(t, func(t *testing.T) {
 		c := newFakeCluster(t, 3)
 		item, places := c.item("k", 3)
-		change(t, places[0], request(item, 1, putting("a", Condition{})))
+		change(t, places[0], request(item, 1, conditionalPut("a", Condition{})))
 		synctest.Wait()
-		places[1].set(0, true, false)
-		places[2].set(0, true, false)
+		places[1].setFaults(0, true, false)
+		places[2].setFaults(0, true, false)
 		ctx, cancel := context.WithTimeout(t.Context(), 10*time.Millisecond)
 		defer cancel()
-		if _, err := places[0].coord.Change(ctx, request(item, 2, putting("b", Condition{}))); !errors.Is(err,
+		if _, err := places[0].coord.Change(ctx, request(item, 2, conditionalPut("b", Condition{}))); !errors.Is(err,
 			ErrOutcomeUnknown) {
 			t.Fatal(err)
 		}
@@ -75,22 +75,22 @@ func TestGetLatestHelps(t *testing.T) {
 			ErrTooFewResponses) {
 			t.Errorf("without a majority: %v", err)
 		}
-		places[1].set(0, false, false)
-		if got := latestOf(t, places[1], item); got != "b" {
+		places[1].setFaults(0, false, false)
+		if got := linearizableValue(t, places[1], item); got != "b" {
 			t.Errorf("got %q", got)
 		}
-		places[0].set(0, true, false)
-		places[2].set(0, false, false)
-		if got := latestOf(t, places[2], item); got != "b" {
+		places[0].setFaults(0, true, false)
+		places[2].setFaults(0, false, false)
+		if got := linearizableValue(t, places[2], item); got != "b" {
 			t.Errorf("the next read got %q", got)
 		}
 	})
 }
 
-// TestGetLatestUsesNewBallot checks that a read commits a version at a new ballot if its original
+// TestGetLinearizableUsesNewBallot checks that a read commits a version at a new ballot if its original
 // ballot cannot reach a majority: either an owner promised a higher ballot to a coordinator that is
 // gone, or all copies came from repair and are not votes.
-func TestGetLatestUsesNewBallot(t *testing.T) {
+func TestGetLinearizableUsesNewBallot(t *testing.T) {
 	b := register.Ballot{Number: 5, Actor: 9}
 	state := causal.ApplyRegisterWrite(causal.State{}, causal.Dot{Actor: 9, HLC: 5}, causal.Write{Value: []byte("a")}, 0).WithBallot(b)
 	above := register.Ballot{Number: 7, Actor: 1}
@@ -104,10 +104,10 @@ func TestGetLatestUsesNewBallot(t *testing.T) {
 				c := newFakeCluster(t, 5)
 				item, places := c.item("k", 3)
 				for i, r := range registers {
-					places[i].answer(&VoteRequest{Item: item, Group: 3})
+					places[i].handleVote(&VoteRequest{Item: item, Group: 3})
 					*places[i].owner.registers[queueKey(item)] = r
 				}
-				places[2].set(0, true, false)
+				places[2].setFaults(0, true, false)
 				for _, n := range []*fakeNode{places[1], places[4]} {
 					ctx, cancel := context.WithTimeout(t.Context(), 10*time.Second)
 					defer cancel()
@@ -141,7 +141,7 @@ func TestExpiredStaysGone(t *testing.T) {
 					}
 					return fmt.Sprint(err)
 				}
-				brief := putting("a", Condition{})
+				brief := conditionalPut("a", Condition{})
 				brief.Write.TTL = time.Second
 				change(t, places[0], request(item, 1, brief))
 				time.Sleep(time.Second)
@@ -151,12 +151,12 @@ func TestExpiredStaysGone(t *testing.T) {
 				for i := range 3 {
 					switch by {
 					case "owner":
-						latestOf(t, places[0], item)
+						linearizableValue(t, places[0], item)
 					case "other node":
-						latestOf(t, places[4], item)
+						linearizableValue(t, places[4], item)
 					case "page":
 						for _, n := range places[:3] { // the fake scan does not read registers
-							now, _ := n.answer(&VoteRequest{Item: item})
+							now, _ := n.handleVote(&VoteRequest{Item: item})
 							n.mu.Lock()
 							n.items[encodeItem(item)] = now.Value
 							n.mu.Unlock()
@@ -169,7 +169,7 @@ func TestExpiredStaysGone(t *testing.T) {
 						}
 					case "change":
 						if res := change(t, places[0],
-							request(item, 2+i, putting("b", Condition{Kind: IfPresent}))); res.RefusalReason != ConditionFalse {
+							request(item, 2+i, conditionalPut("b", Condition{Kind: IfPresent}))); res.RefusalReason != ConditionFalse {
 							t.Errorf("%+v", res)
 						}
 					}
@@ -178,7 +178,7 @@ func TestExpiredStaysGone(t *testing.T) {
 				if got := shown(); got != "<nil>" {
 					t.Errorf("the slow clock shows %q", got)
 				}
-				if n := places[0].counts(register.Accept); n != 2 {
+				if n := places[0].messageCount(register.Accept); n != 2 {
 					t.Errorf("an owner accepted %d times", n)
 				}
 			})
@@ -186,19 +186,19 @@ func TestExpiredStaysGone(t *testing.T) {
 	}
 }
 
-func TestGetLatestDuringRebalance(t *testing.T) {
+func TestGetLinearizableDuringRebalance(t *testing.T) {
 	bubble(t, func(t *testing.T) {
-		m := newLateMove(t, func(m *fakeRebalance) []*fakeNode { return m.base })
+		m := newStaleEpochRebalance(t, func(m *fakeRebalance) []*fakeNode { return m.base })
 		at := m.both[0]
-		change(t, at, request(m.item, 1, putting("a", Condition{})))
+		change(t, at, request(m.item, 1, conditionalPut("a", Condition{})))
 		synctest.Wait()
 		for _, n := range m.base {
 			if n != at {
-				n.has(m.joint)
+				n.setEpoch(m.joint)
 			}
 		}
-		if got := latestOf(t, at, m.item); got != "a" || at.ring() != m.joint {
-			t.Errorf("got %q at epoch %d", got, at.ring().Number)
+		if got := linearizableValue(t, at, m.item); got != "a" || at.currentEpoch() != m.joint {
+			t.Errorf("got %q at epoch %d", got, at.currentEpoch().Number)
 		}
 	})
 }
@@ -216,13 +216,13 @@ func TestTraceAcrossRebalance(t *testing.T) {
 			t.Fatal(err)
 		}
 		at := m.both[0]
-		at.has(late)
+		at.setEpoch(late)
 		for _, n := range m.next { // let the former owner reply first, with the new epoch
-			n.set(10*time.Millisecond, false, false)
+			n.setFaults(10*time.Millisecond, false, false)
 		}
 		got, err := at.coord.GetLinearizable(t.Context(), GetRequest{Item: m.item, Group: 3, Explain: true})
-		if err != nil || at.ring() != m.epoch {
-			t.Fatalf("%v at epoch %d", err, at.ring().Number)
+		if err != nil || at.currentEpoch() != m.epoch {
+			t.Fatalf("%v at epoch %d", err, at.currentEpoch().Number)
 		}
 		asked := make(map[ring.NodeID]int)
 		for _, message := range got.Trace.Messages {
@@ -253,15 +253,15 @@ func TestCounterUnderFaults(t *testing.T) {
 			var trouble, all sync.WaitGroup
 			for _, n := range places {
 				own := rand.New(rand.NewPCG(rng.Uint64(), 6))
-				n.when(func(register.Message[causal.State]) time.Duration {
+				n.setVoteHook(func(register.Message[causal.State]) time.Duration {
 					return time.Duration(rand.IntN(3000)) * time.Microsecond
 				})
 				trouble.Go(func() {
 					for !over.Load() {
-						n.set(time.Duration(own.IntN(3000))*time.Microsecond, own.IntN(4) == 0, own.IntN(4) == 0)
+						n.setFaults(time.Duration(own.IntN(3000))*time.Microsecond, own.IntN(4) == 0, own.IntN(4) == 0)
 						time.Sleep(time.Duration(own.IntN(60)) * time.Millisecond)
 					}
-					n.set(0, false, false)
+					n.setFaults(0, false, false)
 				})
 			}
 			var made atomic.Int64
@@ -309,7 +309,7 @@ func TestCounterUnderFaults(t *testing.T) {
 			all.Wait()
 			over.Store(true)
 			trouble.Wait()
-			if got := latestOf(t, places[0], item); got != fmt.Sprint(made.Load()) || unknown.Load() == 0 {
+			if got := linearizableValue(t, places[0], item); got != fmt.Sprint(made.Load()) || unknown.Load() == 0 {
 				t.Errorf("seed %d: %s changes are there, and %d were made; %d times the outcome was unknown", seed, got, made.Load(), unknown.Load())
 			}
 		})

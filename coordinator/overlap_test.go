@@ -83,7 +83,7 @@ func TestRetryOfExpiredAddHasNoSum(t *testing.T) {
 		req := request(item, 1, Change{IsIncrement: true, Delta: 5, Write: causal.Write{TTL: time.Second}})
 		wantValue(t, change(t, places[0], req), NotRefused, "5")
 		time.Sleep(2 * time.Second)
-		if got := latestOf(t, places[0], item); got != "" {
+		if got := linearizableValue(t, places[0], item); got != "" {
 			t.Fatalf("read %q after the TTL", got)
 		}
 		req.IsRetry = true

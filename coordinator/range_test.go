@@ -15,18 +15,18 @@ import (
 	"github.com/starling-db/starling/ring"
 )
 
-// TestALimitHidesNothing reads pages from replicas that hold different subsets of the items,
+// TestPaginationOmitsNoItems reads pages from replicas that hold different subsets of the items,
 // including deleted and expired ones, and compares them with the merge of all owners. R+W>N, and
 // each item is on at least W owners.
-func TestALimitHidesNothing(t *testing.T) {
+func TestPaginationOmitsNoItems(t *testing.T) {
 	for seed := range uint64(60) {
 		t.Run(fmt.Sprint(seed), func(t *testing.T) {
-			synctest.Test(t, func(t *testing.T) { limitHidesNothing(t, rand.New(rand.NewPCG(seed, 1))) })
+			synctest.Test(t, func(t *testing.T) { checkPaginationOmitsNoItems(t, rand.New(rand.NewPCG(seed, 1))) })
 		})
 	}
 }
 
-func limitHidesNothing(t *testing.T, rng *rand.Rand) {
+func checkPaginationOmitsNoItems(t *testing.T, rng *rand.Rand) {
 	c := newFakeCluster(t, 3)
 	item, places := c.item("p", 3)
 	want := map[string]bool{}
@@ -114,8 +114,8 @@ func (c *fakeCluster) itemHeldBy(holder, n int) (causal.ItemKey, []*fakeNode) {
 	return item, places
 }
 
-// pageAround returns a request, with read quorum r, for the first page of item's partition key.
-func pageAround(item causal.ItemKey, r int) PageRequest {
+// firstPageRequest returns a request, with read quorum r, for the first page of item's partition key.
+func firstPageRequest(item causal.ItemKey, r int) PageRequest {
 	prefix := []byte(encodeItem(causal.ItemKey{Bucket: item.Bucket, Partition: item.Partition}))
 	return PageRequest{
 		Bucket: item.Bucket, Group: 3, R: r, Token: ring.TokenOf(item.Bucket, item.Partition),
@@ -123,9 +123,9 @@ func pageAround(item causal.ItemKey, r int) PageRequest {
 	}
 }
 
-// TestRangeWritesBackWhatDiffers checks that an item returned in a page is on at least N-R+1
+// TestRangeWritesBackDivergentItems checks that an item returned in a page is on at least N-R+1
 // owners.
-func TestRangeWritesBackWhatDiffers(t *testing.T) {
+func TestRangeWritesBackDivergentItems(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newFakeCluster(t, 3)
 		item, places := c.itemHeldBy(0, 3)
@@ -149,9 +149,9 @@ func TestRangeRequiresOwner(t *testing.T) {
 		c := newFakeCluster(t, 5)
 		item, places := c.itemHeldBy(0, 5)
 		places[0].delay = 300 * time.Millisecond
-		c.see(places[1].id, Down)
-		c.see(places[2].id, Down)
-		req := pageAround(item, 2)
+		c.setHealth(places[1].id, Down)
+		c.setHealth(places[2].id, Down)
+		req := firstPageRequest(item, 2)
 		page, err := places[3].coord.Range(t.Context(), req)
 		if err != nil || len(page.Items) != 1 || page.Fallbacks != 2 {
 			t.Errorf("a late owner: %d items, %d fallbacks, %v", len(page.Items), page.Fallbacks, err)
@@ -179,16 +179,16 @@ func TestRangeGoesPastAnIncompleteOwner(t *testing.T) {
 		patience := places[0].coord.cluster.HedgeDelay(places[1].id)
 		places[0].incomplete, places[0].delay, places[1].silent = true, patience/2, true
 		began := time.Now()
-		page, err := places[0].coord.Range(t.Context(), pageAround(item, 1))
+		page, err := places[0].coord.Range(t.Context(), firstPageRequest(item, 1))
 		if took, want := time.Since(began), patience/2+patience; err != nil || len(page.Items) != 1 || took != want {
 			t.Errorf("%d items after %v, %v; want 1 after %v", len(page.Items), took, err, want)
 		}
 	})
 }
 
-// TestRangeWritesBackWhatALateOwnerBrings checks that agreement between two fallbacks does not
+// TestRangeWritesBackLateOwnerState checks that agreement between two fallbacks does not
 // prevent a write-back if the awaited owner disagrees.
-func TestRangeWritesBackWhatALateOwnerBrings(t *testing.T) {
+func TestRangeWritesBackLateOwnerState(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newFakeCluster(t, 5)
 		item, places := c.item("p", 5)
@@ -197,10 +197,10 @@ func TestRangeWritesBackWhatALateOwnerBrings(t *testing.T) {
 		places[0].merge(item, createVersionOn(causal.State{}, 8, 3000, write(2, "y", causal.Past{})), ring.NodeID{})
 		places[0].delay = 300 * time.Millisecond
 		for i := range 2 {
-			c.see(places[1+i].id, Down)
+			c.setHealth(places[1+i].id, Down)
 			places[3+i].merge(item, both, places[1+i].id)
 		}
-		page, err := places[3].coord.Range(t.Context(), pageAround(item, 2))
+		page, err := places[3].coord.Range(t.Context(), firstPageRequest(item, 2))
 		if err != nil || len(page.Items) != 1 || len(page.Items[0].State.Versions) != 2 {
 			t.Fatalf("%+v, %v", page, err)
 		}
@@ -216,17 +216,17 @@ func TestRangeWritesBackWhatALateOwnerBrings(t *testing.T) {
 	})
 }
 
-// TestASlowOwnerIsAsked checks that a read contacts the only live owner even if it is slow, because
+// TestReadWaitsForSoleSlowOwner checks that a read contacts the only live owner even if it is slow, because
 // fallbacks cannot confirm absence.
-func TestASlowOwnerIsAsked(t *testing.T) {
+func TestReadWaitsForSoleSlowOwner(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newFakeCluster(t, 6)
 		item, places := c.item("p", 6)
 		places[0].merge(item, createVersionOn(causal.State{}, 9, 2000, write(1, "v", causal.Past{})), ring.NodeID{})
 		places[0].delay = 200 * time.Millisecond
-		c.see(places[0].id, Slow)
-		c.see(places[1].id, Down)
-		c.see(places[2].id, Down)
+		c.setHealth(places[0].id, Slow)
+		c.setHealth(places[1].id, Down)
+		c.setHealth(places[2].id, Down)
 		got, err := places[4].coord.Get(t.Context(), GetRequest{Item: item, Group: 3, R: 2, Sync: true})
 		if err != nil || len(got.State.Versions) != 1 {
 			t.Errorf("%+v, %v", got, err)

@@ -44,7 +44,7 @@ func newFakeRebalance(t *testing.T, nodes, before, gone, stay int) *fakeRebalanc
 	for i := range 1000 {
 		m.item = causal.ItemKey{Bucket: 1, Partition: []byte{byte(i), byte(i >> 8)}}
 		p := m.from.PartitionOf(ring.TokenOf(m.item.Bucket, m.item.Partition))
-		m.base, m.next, m.both = m.named(m.from.Owners(p, 3)), m.named(m.to.Owners(p, 3)), nil
+		m.base, m.next, m.both = m.nodesByID(m.from.Owners(p, 3)), m.nodesByID(m.to.Owners(p, 3)), nil
 		for _, n := range m.base {
 			if slices.Contains(m.next, n) {
 				m.both = append(m.both, n)
@@ -58,7 +58,7 @@ func newFakeRebalance(t *testing.T, nodes, before, gone, stay int) *fakeRebalanc
 	return nil
 }
 
-func (m *fakeRebalance) named(ids []ring.NodeID) []*fakeNode {
+func (m *fakeRebalance) nodesByID(ids []ring.NodeID) []*fakeNode {
 	var nodes []*fakeNode
 	for _, id := range ids {
 		nodes = append(nodes, m.nodes[id])
@@ -66,8 +66,8 @@ func (m *fakeRebalance) named(ids []ring.NodeID) []*fakeNode {
 	return nodes
 }
 
-// only returns the set difference of in and out.
-func only(in, out []*fakeNode) []*fakeNode {
+// nodesExcept returns the set difference of in and out.
+func nodesExcept(in, out []*fakeNode) []*fakeNode {
 	return slices.DeleteFunc(slices.Clone(in), func(n *fakeNode) bool { return slices.Contains(out, n) })
 }
 
@@ -94,9 +94,9 @@ func TestWriteDuringRebalanceNeedsBothLayouts(t *testing.T) {
 		t.Run(side, func(t *testing.T) {
 			bubble(t, func(t *testing.T) {
 				m := newFakeRebalance(t, 8, 5, 2, 1)
-				lost, other := only(m.base, m.next), m.next
+				lost, other := nodesExcept(m.base, m.next), m.next
 				if side == "next" {
-					lost, other = only(m.next, m.base), m.base
+					lost, other = nodesExcept(m.next, m.base), m.base
 				}
 				req := m.write(1)
 				put(t, m.both[0], req)
@@ -119,7 +119,7 @@ func TestWriteDuringRebalanceNeedsBothLayouts(t *testing.T) {
 					t.Errorf("%d owners of the other layout hold it", got)
 				}
 				for _, n := range lost {
-					m.see(n.id, Down)
+					m.setHealth(n.id, Down)
 				}
 				_, err = m.both[0].coord.Put(t.Context(), m.write(3))
 				if q, ok := errors.AsType[*QuorumError](err); !ok || !errors.Is(err, ErrTooFewLiveReplicas) ||
@@ -160,10 +160,10 @@ func TestReadDuringRebalanceSeesWrites(t *testing.T) {
 			t.Errorf("%d owners of the next layout hold what was read, want 2", got)
 		}
 		synctest.Wait()
-		only(m.next, m.base)[0].down = true
+		nodesExcept(m.next, m.base)[0].down = true
 		put(t, m.both[0], m.write(1))
 		synctest.Wait()
-		only(m.next, m.base)[0].down = false
+		nodesExcept(m.next, m.base)[0].down = false
 		reads("written in it", "a", "b")
 		synctest.Wait()
 		m.epoch = &ring.Epoch{Number: 2, Base: m.to}
@@ -180,7 +180,7 @@ func TestRebalanceReadUsesFewReplicas(t *testing.T) {
 		req.Explain = true
 		put(t, m.both[0], m.write(0))
 		synctest.Wait()
-		res, err := only(m.base, m.next)[0].coord.Get(t.Context(), req)
+		res, err := nodesExcept(m.base, m.next)[0].coord.Get(t.Context(), req)
 		if err != nil || len(res.Trace.Messages) != 2 || res.Trace.Messages[0].Action != "read" || res.Trace.Messages[1].Action != "digest" {
 			t.Fatalf("%+v, %v: want the two owners that stay", res.Trace, err)
 		}
@@ -192,16 +192,16 @@ func TestRebalanceReadUsesFewReplicas(t *testing.T) {
 	})
 }
 
-// TestAnOwnerOfOneLayoutMayBeDown checks that requests succeed with one owner down in each layout,
+// TestRebalanceToleratesOneDownOwnerPerLayout checks that requests succeed with one owner down in each layout,
 // because each still has two.
-func TestAnOwnerOfOneLayoutMayBeDown(t *testing.T) {
+func TestRebalanceToleratesOneDownOwnerPerLayout(t *testing.T) {
 	for _, known := range []bool{false, true} {
 		bubble(t, func(t *testing.T) {
 			m := newFakeRebalance(t, 8, 5, 2, 1)
-			for _, n := range []*fakeNode{only(m.base, m.next)[0], only(m.next, m.base)[0]} {
+			for _, n := range []*fakeNode{nodesExcept(m.base, m.next)[0], nodesExcept(m.next, m.base)[0]} {
 				n.down = true
 				if known {
-					m.see(n.id, Down)
+					m.setHealth(n.id, Down)
 				}
 			}
 			res := put(t, m.both[0], m.write(0))
@@ -221,9 +221,9 @@ func TestAnOwnerOfOneLayoutMayBeDown(t *testing.T) {
 func TestFallbackReplacesFutureOwner(t *testing.T) {
 	bubble(t, func(t *testing.T) {
 		m := newFakeRebalance(t, 8, 5, 2, 1)
-		gone := only(m.next, m.base)
+		gone := nodesExcept(m.next, m.base)
 		for _, n := range gone {
-			m.see(n.id, Down)
+			m.setHealth(n.id, Down)
 			n.down = true
 		}
 		req := m.write(0)
@@ -260,7 +260,7 @@ func TestAbsenceNeedsOwnerOfEachLayout(t *testing.T) {
 	bubble(t, func(t *testing.T) {
 		m := newFakeRebalance(t, 12, 6, 6, 0)
 		for _, n := range m.base {
-			m.see(n.id, Down)
+			m.setHealth(n.id, Down)
 			n.down = true
 		}
 		read := m.read()
@@ -271,7 +271,7 @@ func TestAbsenceNeedsOwnerOfEachLayout(t *testing.T) {
 		if page, err := m.next[0].coord.Range(t.Context(), m.page(false)); !errors.Is(err, ErrAbsenceUnconfirmed) {
 			t.Errorf("range: %v, %v, want %v", page.Items, err, ErrAbsenceUnconfirmed)
 		}
-		m.see(m.base[1].id, Slow)
+		m.setHealth(m.base[1].id, Slow)
 		m.base[1].down, m.base[1].delay = false, time.Second
 		m.base[1].merge(m.item, createVersionOn(causal.State{}, 9, 2000, write(1, "v", causal.Past{})), ring.NodeID{})
 		if got, err := m.next[0].coord.Get(t.Context(), read); err != nil || len(got.State.Versions) != 1 {
@@ -321,14 +321,14 @@ func TestRangeDuringRebalance(t *testing.T) {
 func TestRouteDuringRebalance(t *testing.T) {
 	bubble(t, func(t *testing.T) {
 		m := newFakeRebalance(t, 8, 5, 2, 1)
-		owners := slices.Concat(m.both, only(m.base, m.next), only(m.next, m.base))
+		owners := slices.Concat(m.both, nodesExcept(m.base, m.next), nodesExcept(m.next, m.base))
 		for _, n := range m.nodes {
 			route := n.coord.Route(m.item, 3, true)
 			want := slices.Clone(owners)
 			if route.IsOwner != slices.Contains(want, n) {
 				t.Errorf("%v coordinates: %v", n.id, route.IsOwner)
 			}
-			if got := m.named(route.HealthyNodes); !slices.Equal(got, only(want, []*fakeNode{n})) ||
+			if got := m.nodesByID(route.HealthyNodes); !slices.Equal(got, nodesExcept(want, []*fakeNode{n})) ||
 				route.NumLive != 3 {
 				t.Errorf("by %v: %v, live %d", n.id, route.HealthyNodes, route.NumLive)
 			}
@@ -349,7 +349,7 @@ func TestRoutesAgreeOnPrimary(t *testing.T) {
 				primaries[route.HealthyNodes[0]] = true
 			}
 			if (route.IsOwner || route.LocalFallback) != plain.IsOwner ||
-				len(only(m.named(plain.HealthyNodes), m.named(route.HealthyNodes))) > 0 {
+				len(nodesExcept(m.nodesByID(plain.HealthyNodes), m.nodesByID(route.HealthyNodes))) > 0 {
 				t.Errorf("%v: %+v has different coordinators than %+v", n.id, route, plain)
 			}
 		}
@@ -382,8 +382,8 @@ func TestRebalanceSplitsPartitions(t *testing.T) {
 		for i := range 200 {
 			m.item.Partition = []byte{byte(i)}
 			token := ring.TokenOf(m.item.Bucket, m.item.Partition)
-			m.base = m.named(m.from.Owners(m.from.PartitionOf(token), 3))
-			m.next = m.named(next.Owners(next.PartitionOf(token), 3))
+			m.base = m.nodesByID(m.from.Owners(m.from.PartitionOf(token), 3))
+			m.next = m.nodesByID(next.Owners(next.PartitionOf(token), 3))
 			put(t, m.base[0], m.write(1))
 			synctest.Wait()
 			if base, next := holders(m.base, m.item, "b"), holders(m.next, m.item, "b"); base != 3 || next != 3 {
@@ -397,9 +397,9 @@ func TestRebalanceSplitsPartitions(t *testing.T) {
 	})
 }
 
-// TestAPageEndsWithItsPartition checks that a page ends at the partition boundary of the
+// TestPageEndsAtPartitionBoundary checks that a page ends at the partition boundary of the
 // coordinator's epoch. The partition may have been split since the caller chose the range.
-func TestAPageEndsWithItsPartition(t *testing.T) {
+func TestPageEndsAtPartitionBoundary(t *testing.T) {
 	bubble(t, func(t *testing.T) {
 		m := newFakeRebalance(t, 5, 5, 0, 3)
 		cut, err := ring.Split(m.from, 64, 2)

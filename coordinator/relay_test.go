@@ -74,9 +74,9 @@ func TestRelaySendsStateOnce(t *testing.T) {
 	}
 }
 
-// TestARelayThatFails checks that the state is sent directly: immediately if the relay fails, and
+// TestRelayFailure checks that the state is sent directly: immediately if the relay fails, and
 // after half the write timeout if it does not respond.
-func TestARelayThatFails(t *testing.T) {
+func TestRelayFailure(t *testing.T) {
 	for name, patience := range map[string]time.Duration{"down": 0, "silent": 50*time.Millisecond + 10*time.Millisecond} {
 		t.Run(name, func(t *testing.T) {
 			bubble(t, func(t *testing.T) {

@@ -13,15 +13,15 @@ import (
 	"github.com/starling-db/starling/ring"
 )
 
-// lateMove is a rebalance in which some nodes still have the previous epoch.
-type lateMove struct {
+// staleEpochRebalance is a rebalance in which some nodes still have the previous epoch.
+type staleEpochRebalance struct {
 	*fakeRebalance
 	stable, joint *ring.Epoch
 }
 
-func newLateMove(t *testing.T, late func(m *fakeRebalance) []*fakeNode) *lateMove {
+func newStaleEpochRebalance(t *testing.T, late func(m *fakeRebalance) []*fakeNode) *staleEpochRebalance {
 	t.Helper()
-	m := &lateMove{fakeRebalance: newFakeRebalance(t, 8, 5, 2, 1)}
+	m := &staleEpochRebalance{fakeRebalance: newFakeRebalance(t, 8, 5, 2, 1)}
 	m.stable = ring.Genesis(m.from)
 	var err error
 	if m.joint, err = m.stable.Begin(m.to); err != nil {
@@ -29,7 +29,7 @@ func newLateMove(t *testing.T, late func(m *fakeRebalance) []*fakeNode) *lateMov
 	}
 	m.epoch = m.joint
 	for _, n := range late(m.fakeRebalance) {
-		n.has(m.stable)
+		n.setEpoch(m.stable)
 	}
 	return m
 }
@@ -43,32 +43,32 @@ func remainingOwner(m *fakeRebalance) []*fakeNode { return m.both[:1] }
 func TestRequestsAreReplanned(t *testing.T) {
 	t.Run("put", func(t *testing.T) {
 		bubble(t, func(t *testing.T) {
-			m := newLateMove(t, remainingOwner)
+			m := newStaleEpochRebalance(t, remainingOwner)
 			res := put(t, m.both[0], m.write(1))
 			synctest.Wait()
 			if base, next := holders(m.base, m.item, "b"), holders(m.next, m.item, "b"); base != 3 || next != 3 {
 				t.Errorf("%d old owners and %d next ones hold it", base, next)
 			}
-			if len(res.State.Versions) != 1 || m.both[0].learnt != 1 || m.both[0].ring() != m.joint {
-				t.Errorf("%d versions, learnt %d times: %v", len(res.State.Versions), m.both[0].learnt, m.both[0].ring().Number)
+			if len(res.State.Versions) != 1 || m.both[0].epochFetches != 1 || m.both[0].currentEpoch() != m.joint {
+				t.Errorf("%d versions, learnt %d times: %v", len(res.State.Versions), m.both[0].epochFetches, m.both[0].currentEpoch().Number)
 			}
 		})
 	})
 	t.Run("get and page", func(t *testing.T) {
 		for _, read := range []string{"get", "page"} {
 			bubble(t, func(t *testing.T) {
-				m := newLateMove(t, func(m *fakeRebalance) []*fakeNode { return slices.Concat(m.both, only(m.base, m.next)) })
+				m := newStaleEpochRebalance(t, func(m *fakeRebalance) []*fakeNode { return slices.Concat(m.both, nodesExcept(m.base, m.next)) })
 				// All old owners but one miss the rebalance. Only that one and the new owners have
 				// the later writes.
-				told := only(m.base, m.next)[0]
-				told.has(m.joint)
+				told := nodesExcept(m.base, m.next)[0]
+				told.setEpoch(m.joint)
 				state := createVersionOn(causal.State{}, 9, 2000, write(1, "v", causal.Past{}))
-				for _, n := range append(only(m.next, m.base), told) {
+				for _, n := range append(nodesExcept(m.next, m.base), told) {
 					n.merge(m.item, state, ring.NodeID{})
 				}
 				by := m.both[0]
 				by.mu.Lock()
-				by.health[only(m.base, m.next)[1].id] = Down // force a read from the up-to-date owner
+				by.health[nodesExcept(m.base, m.next)[1].id] = Down // force a read from the up-to-date owner
 				by.mu.Unlock()
 				var items int
 				var err error
@@ -81,8 +81,8 @@ func TestRequestsAreReplanned(t *testing.T) {
 					page, err = by.coord.Range(t.Context(), m.page(true))
 					items = len(page.Items)
 				}
-				if err != nil || items != 1 || by.learnt == 0 {
-					t.Errorf("%s: %d, %v; learnt %d times", read, items, err, by.learnt)
+				if err != nil || items != 1 || by.epochFetches == 0 {
+					t.Errorf("%s: %d, %v; learnt %d times", read, items, err, by.epochFetches)
 				}
 			})
 		}
@@ -92,20 +92,20 @@ func TestRequestsAreReplanned(t *testing.T) {
 // The ring changes while a write's messages are in flight.
 func TestRebalanceStartsDuringWrite(t *testing.T) {
 	bubble(t, func(t *testing.T) {
-		m := newLateMove(t, func(m *fakeRebalance) []*fakeNode { return slices.Collect(maps.Values(m.nodes)) })
+		m := newStaleEpochRebalance(t, func(m *fakeRebalance) []*fakeNode { return slices.Collect(maps.Values(m.nodes)) })
 		for _, n := range m.nodes {
 			n.delay = 20 * time.Millisecond
 		}
 		time.AfterFunc(10*time.Millisecond, func() {
 			for _, n := range m.nodes {
 				if n != m.both[0] {
-					n.has(m.joint)
+					n.setEpoch(m.joint)
 				}
 			}
 		})
 		put(t, m.both[0], m.write(1))
-		if next := holders(m.next, m.item, "b"); next < 2 || m.both[0].learnt == 0 {
-			t.Errorf("acknowledged with %d of the next owners; learnt %d times", next, m.both[0].learnt)
+		if next := holders(m.next, m.item, "b"); next < 2 || m.both[0].epochFetches == 0 {
+			t.Errorf("acknowledged with %d of the next owners; learnt %d times", next, m.both[0].epochFetches)
 		}
 	})
 }
@@ -114,20 +114,20 @@ func TestRebalanceStartsDuringWrite(t *testing.T) {
 // another node must coordinate.
 func TestReplanningEnds(t *testing.T) {
 	bubble(t, func(t *testing.T) {
-		m := newLateMove(t, func(m *fakeRebalance) []*fakeNode { return only(m.base, m.next)[:1] })
+		m := newStaleEpochRebalance(t, func(m *fakeRebalance) []*fakeNode { return nodesExcept(m.base, m.next)[:1] })
 		committed, err := m.joint.Commit()
 		if err != nil {
 			t.Fatal(err)
 		}
 		m.epoch = committed
-		by := only(m.base, m.next)[0]
+		by := nodesExcept(m.base, m.next)[0]
 		_, err = by.coord.Put(t.Context(), m.write(1))
 		if !errors.Is(err, ErrOutcomeUnknown) || !errors.Is(err, ErrNotCoordinator) {
 			t.Errorf("put by one that is no owner any more: %v", err)
 		}
 	})
 	bubble(t, func(t *testing.T) {
-		m := newLateMove(t, remainingOwner)
+		m := newStaleEpochRebalance(t, remainingOwner)
 		by := m.both[0]
 		unlearnt := 0
 		by.coord.cluster.(*fakeView).fetchEpoch = func(context.Context, ring.NodeID, uint64) error { unlearnt++; return errDown }
@@ -154,12 +154,12 @@ func TestRestore(t *testing.T) {
 	}{
 		"all": {func(*fakeRebalance) []*fakeNode { return nil }, true},
 		"one of each": {func(m *fakeRebalance) []*fakeNode {
-			return []*fakeNode{only(m.base, m.next)[0], only(m.next, m.base)[0]}
+			return []*fakeNode{nodesExcept(m.base, m.next)[0], nodesExcept(m.next, m.base)[0]}
 		}, true},
-		"two of the old":       {func(m *fakeRebalance) []*fakeNode { return only(m.base, m.next) }, false},
-		"two of the next":      {func(m *fakeRebalance) []*fakeNode { return only(m.next, m.base) }, false},
+		"two of the old":       {func(m *fakeRebalance) []*fakeNode { return nodesExcept(m.base, m.next) }, false},
+		"two of the next":      {func(m *fakeRebalance) []*fakeNode { return nodesExcept(m.next, m.base) }, false},
 		"the one that stays":   {remainingOwner, true},
-		"that and one of each": {func(m *fakeRebalance) []*fakeNode { return []*fakeNode{m.both[0], only(m.next, m.base)[0]} }, false},
+		"that and one of each": {func(m *fakeRebalance) []*fakeNode { return []*fakeNode{m.both[0], nodesExcept(m.next, m.base)[0]} }, false},
 	} {
 		for _, known := range []bool{false, true} {
 			t.Run(name, func(t *testing.T) {
@@ -168,7 +168,7 @@ func TestRestore(t *testing.T) {
 					for _, n := range c.lost(m) {
 						n.down = true
 						if known {
-							m.see(n.id, Down)
+							m.setHealth(n.id, Down)
 						}
 					}
 					holder := m.nodes[m.ids[0]]
@@ -186,7 +186,7 @@ func TestRestore(t *testing.T) {
 	}
 	t.Run("replanned", func(t *testing.T) {
 		bubble(t, func(t *testing.T) {
-			m := newLateMove(t, remainingOwner)
+			m := newStaleEpochRebalance(t, remainingOwner)
 			if err := m.both[0].coord.WriteToOwners(t.Context(), request(m.fakeRebalance)); err != nil ||
 				holders(m.next, m.item, "v") != 3 {
 				t.Errorf("%v; %d next owners hold it", err, holders(m.next, m.item, "v"))

@@ -19,9 +19,9 @@ func (c *fakeCluster) resize(bucket uint64, to int) {
 	c.epoch = next
 }
 
-// TestLevelsGoByBothSizes checks that while N changes between three and five, a majority is two of
+// TestLevelsDuringResize checks that while N changes between three and five, a majority is two of
 // the three owners and three of the five. A numeric level applies to both layouts.
-func TestLevelsGoByBothSizes(t *testing.T) {
+func TestLevelsDuringResize(t *testing.T) {
 	for name, shrinks := range map[string]bool{"grows": false, "shrinks": true} {
 		t.Run(name, func(t *testing.T) {
 			for _, test := range []struct {
@@ -50,7 +50,7 @@ func TestLevelsGoByBothSizes(t *testing.T) {
 					for i, n := range owners {
 						if !slices.Contains(test.up, i) {
 							n.down = true
-							c.see(n.id, Down)
+							c.setHealth(n.id, Down)
 						}
 					}
 					// The caller may have read the bucket's settings before its N changed.
@@ -68,15 +68,15 @@ func TestLevelsGoByBothSizes(t *testing.T) {
 	}
 }
 
-// TestAPlanOfAnotherSizeIsStale checks that a coordinator unaware that N is growing to five learns
+// TestResizeInvalidatesPlan checks that a coordinator unaware that N is growing to five learns
 // it from a replica and writes to all five owners.
-func TestAPlanOfAnotherSizeIsStale(t *testing.T) {
+func TestResizeInvalidatesPlan(t *testing.T) {
 	bubble(t, func(t *testing.T) {
 		c := newFakeCluster(t, 6)
 		item, owners := c.item("cart", 5)
 		before := c.epoch
 		c.resize(item.Bucket, 5)
-		owners[0].has(before)
+		owners[0].setEpoch(before)
 		put(t, owners[0], PutRequest{Item: item, Group: 3, W: ring.All, Strict: true, Write: write(1, "a", causal.Past{})})
 		if held := holders(owners, item, "a"); held != 5 {
 			t.Errorf("%d of 5 owners hold it", held)

@@ -17,23 +17,23 @@ import (
 // own, so the race detector verifies that the loop serializes the callbacks.
 type fakeHandler struct {
 	requestLoop
-	due, taken, lost, late int
-	enough                 int // answers required before replying
-	outcome                error
-	answers                int
-	ended                  chan struct{}
+	outstandingAnswers, handledAnswers, lost, late int
+	requiredAnswers                                int // answers required before replying
+	outcome                                        error
+	replyCount                                     int
+	ended                                          chan struct{}
 }
 
 func newFakeHandler(ctx context.Context, c *Coordinator, due, enough int) *fakeHandler {
-	l := &fakeHandler{due: due, enough: enough, ended: make(chan struct{})}
+	l := &fakeHandler{outstandingAnswers: due, requiredAnswers: enough, ended: make(chan struct{})}
 	l.begin(ctx, c, l)
 	l.inFlight = due
 	return l
 }
 
 func (l *fakeHandler) onAnswer(ev event) {
-	l.due--
-	l.taken++
+	l.outstandingAnswers--
+	l.handledAnswers++
 	if errors.Is(ev.err, ErrClosed) {
 		l.lost++
 	}
@@ -41,22 +41,22 @@ func (l *fakeHandler) onAnswer(ev event) {
 
 func (l *fakeHandler) onSlow(int)                    { l.late++ }
 func (l *fakeHandler) stalledLocally() bool          { return false }
-func (l *fakeHandler) checkOutcome() (bool, error)   { return l.taken >= l.enough, nil }
+func (l *fakeHandler) checkOutcome() (bool, error)   { return l.handledAnswers >= l.requiredAnswers, nil }
 func (l *fakeHandler) quorumError(cause error) error { return cause }
-func (l *fakeHandler) reply(err error)               { l.answers, l.outcome = l.answers+1, err }
+func (l *fakeHandler) reply(err error)               { l.replyCount, l.outcome = l.replyCount+1, err }
 func (l *fakeHandler) finish()                       { close(l.ended) }
 
 func (l *fakeHandler) failureEventsForInFlight() []event {
-	out := make([]event, l.due)
+	out := make([]event, l.outstandingAnswers)
 	for i := range out {
 		out[i].err = ErrClosed
 	}
 	return out
 }
 
-// TestRun checks that each answer is handled once, by one goroutine at a time, whether it arrives
+// TestRequestLoop checks that each answer is handled once, by one goroutine at a time, whether it arrives
 // before or after the request loop becomes idle.
-func TestRun(t *testing.T) {
+func TestRequestLoop(t *testing.T) {
 	c := newTestCoordinator(testOptions{})
 	defer c.Close()
 	const due = 8
@@ -69,11 +69,11 @@ func TestRun(t *testing.T) {
 		l.processEvents()
 		senders.Wait()
 		<-l.ended
-		if l.taken != due || l.lost != 0 || l.answers != 1 || l.outcome != nil {
-			t.Fatalf("round %d: took %d of %d, %d lost, replied %d times with %v", round, l.taken, due, l.lost, l.answers, l.outcome)
+		if l.handledAnswers != due || l.lost != 0 || l.replyCount != 1 || l.outcome != nil {
+			t.Fatalf("round %d: took %d of %d, %d lost, replied %d times with %v", round, l.handledAnswers, due, l.lost, l.replyCount, l.outcome)
 		}
 		l.post(event{}) // a duplicate after the loop has finished
-		if l.taken != due {
+		if l.handledAnswers != due {
 			t.Fatal("took what came after the end")
 		}
 	}
@@ -82,9 +82,9 @@ func TestRun(t *testing.T) {
 	}
 }
 
-// TestRunOfACoordinatorThatCloses checks that Close fails outstanding messages, whether the request
+// TestRequestLoopDuringClose checks that Close fails outstanding messages, whether the request
 // loop is active or idle.
-func TestRunOfACoordinatorThatCloses(t *testing.T) {
+func TestRequestLoopDuringClose(t *testing.T) {
 	for round := range 500 {
 		c := newTestCoordinator(testOptions{})
 		if err := c.beginRequest(); err != nil {
@@ -98,15 +98,15 @@ func TestRunOfACoordinatorThatCloses(t *testing.T) {
 		l.processEvents()
 		others.Wait() // Close waits for the loop to finish
 		<-l.ended
-		if l.taken != 3 || l.lost == 0 || l.answers != 1 {
-			t.Fatalf("round %d: took %d of 3, %d lost, replied %d times", round, l.taken, l.lost, l.answers)
+		if l.handledAnswers != 3 || l.lost == 0 || l.replyCount != 1 {
+			t.Fatalf("round %d: took %d of 3, %d lost, replied %d times", round, l.handledAnswers, l.lost, l.replyCount)
 		}
 	}
 }
 
-// TestRunTimeouts checks that a replica becomes slow when its timer expires, that the caller is
+// TestRequestLoopTimeouts checks that a replica becomes slow when its timer expires, that the caller is
 // answered on deadline or cancellation, and that outstanding messages are abandoned later.
-func TestRunTimeouts(t *testing.T) {
+func TestRequestLoopTimeouts(t *testing.T) {
 	for _, c := range []struct {
 		name  string
 		leave time.Duration // when the caller cancels; 0 means never
@@ -133,15 +133,15 @@ func TestRunTimeouts(t *testing.T) {
 				time.Sleep(15 * time.Millisecond)
 				synctest.Wait()
 				l.mu.Lock() // the loop is idle, and takes mu before it resumes
-				if l.late != 1 || l.answers != 0 {
-					t.Errorf("%d places are late, and the run has replied %d times", l.late, l.answers)
+				if l.late != 1 || l.replyCount != 0 {
+					t.Errorf("%d places are late, and the run has replied %d times", l.late, l.replyCount)
 				}
 				l.mu.Unlock()
 				time.Sleep(c.after - time.Since(begun) + time.Millisecond)
 				synctest.Wait()
 				l.mu.Lock()
-				if l.late != 2 || l.answers != 1 || !errors.Is(l.outcome, c.want) || l.taken != 0 {
-					t.Errorf("%d places are late, and the run has replied %d times with %v", l.late, l.answers, l.outcome)
+				if l.late != 2 || l.replyCount != 1 || !errors.Is(l.outcome, c.want) || l.handledAnswers != 0 {
+					t.Errorf("%d places are late, and the run has replied %d times with %v", l.late, l.replyCount, l.outcome)
 				}
 				l.mu.Unlock()
 				<-l.ended

@@ -20,33 +20,33 @@ import (
 	"github.com/starling-db/starling/storage"
 )
 
-// stage is the cluster on which a scenario runs. Each node uses the production Coordinator,
+// scenarioCluster is the cluster on which a scenario runs. Each node uses the production Coordinator,
 // storage.Store (on an in-memory disk), clock, ring epoch and hinted handoff. The scenario controls
 // only the network and the nodes' reported health.
 //
 // It runs in a synctest bubble. A message to node nK takes K milliseconds, so that no two events
 // coincide and scenarios are deterministic.
-type stage struct {
+type scenarioCluster struct {
 	t         *testing.T
 	n         int
 	item      causal.ItemKey
 	layout    *ring.Layout
 	partition int
-	nodes     []*stageNode // in the order of the item's preference list
+	nodes     []*scenarioNode // in the order of the item's preference list
 	closing   sync.WaitGroup
 
-	mu       sync.Mutex
-	cut      map[[2]*stageNode]bool
-	held     map[*stageNode]chan struct{}
-	versions map[causal.Dot]string
+	mu           sync.Mutex
+	blockedLinks map[[2]*scenarioNode]bool
+	held         map[*scenarioNode]chan struct{}
+	versions     map[causal.Dot]string
 }
 
-// stageNode is a simulated machine, whose disk outlives its processes.
-type stageNode struct {
-	s    *stage
-	name string
-	id   ring.NodeID
-	trip time.Duration // latency of each incoming message
+// scenarioNode is a simulated machine, whose disk outlives its processes.
+type scenarioNode struct {
+	s              *scenarioCluster
+	name           string
+	id             ring.NodeID
+	messageLatency time.Duration // latency of each incoming message
 
 	// Guarded by s.mu.
 	fs    *vfs.MemFS
@@ -57,13 +57,13 @@ type stageNode struct {
 
 // process is one incarnation of a node, from startup until it is killed.
 type process struct {
-	node  *stageNode
+	node  *scenarioNode
 	store *storage.Store
 	clock *causal.Clock
 	coord *Coordinator
 	dead  chan struct{}
 
-	messages messages
+	messages asyncAdapter
 
 	acks, diesAfter int // guarded by node.s.mu; a diesAfter of 0 means never
 }
@@ -77,25 +77,25 @@ var (
 // list.
 const itemName = "cart"
 
-func newStage(t *testing.T, nodes, n int) *stage {
+func newScenarioCluster(t *testing.T, nodes, n int) *scenarioCluster {
 	t.Helper()
-	s := &stage{
-		t: t, n: n, item: causal.ItemKey{Bucket: 1, Partition: []byte(itemName)}, cut: map[[2]*stageNode]bool{},
-		held: map[*stageNode]chan struct{}{}, versions: map[causal.Dot]string{},
+	s := &scenarioCluster{
+		t: t, n: n, item: causal.ItemKey{Bucket: 1, Partition: []byte(itemName)}, blockedLinks: map[[2]*scenarioNode]bool{},
+		held: map[*scenarioNode]chan struct{}{}, versions: map[causal.Dot]string{},
 	}
 	var members []ring.Member
 	for i := range nodes {
 		members = append(members, ring.Member{ID: ring.NodeID{byte(i + 1)}, Zone: "z", Weight: 1})
 	}
-	layout, err := ring.Plan(ring.PlanInput{Members: members, Partitions: stagePartitions, Replicas: min(nodes, 5), Version: 1})
+	layout, err := ring.Plan(ring.PlanInput{Members: members, Partitions: scenarioPartitions, Replicas: min(nodes, 5), Version: 1})
 	if err != nil {
 		t.Fatal(err)
 	}
 	s.layout = layout
 	s.partition = layout.PartitionOf(ring.TokenOf(s.item.Bucket, s.item.Partition))
 	for i, id := range layout.Guardians(s.partition, nodes) {
-		node := &stageNode{
-			s: s, name: fmt.Sprintf("n%d", i+1), id: id, trip: time.Duration(i+1) * time.Millisecond,
+		node := &scenarioNode{
+			s: s, name: fmt.Sprintf("n%d", i+1), id: id, messageLatency: time.Duration(i+1) * time.Millisecond,
 			fs: vfs.NewCrashableMem(), epoch: ring.Genesis(layout),
 		}
 		s.nodes = append(s.nodes, node)
@@ -105,7 +105,7 @@ func newStage(t *testing.T, nodes, n int) *stage {
 	return s
 }
 
-func (s *stage) close() {
+func (s *scenarioCluster) close() {
 	for _, n := range s.nodes {
 		if p := n.process(); p != nil {
 			p.close()
@@ -115,7 +115,7 @@ func (s *stage) close() {
 }
 
 // start starts a new process from the node's disk.
-func (n *stageNode) start() {
+func (n *scenarioNode) start() {
 	store, err := storage.Open(storage.Options{Dir: "/data", FS: n.fs, CacheBytes: 1 << 20, MemTableBytes: 1 << 20})
 	if err != nil {
 		n.s.t.Fatal(err)
@@ -134,7 +134,7 @@ func (n *stageNode) start() {
 
 // kill simulates a power loss: the process dies, its in-flight messages are lost, and the disk
 // keeps only synced data.
-func (n *stageNode) kill() {
+func (n *scenarioNode) kill() {
 	n.s.mu.Lock()
 	p := n.proc
 	n.proc, n.down = nil, true
@@ -152,19 +152,19 @@ func (p *process) close() {
 	}
 }
 
-func (n *stageNode) process() *process {
+func (n *scenarioNode) process() *process {
 	n.s.mu.Lock()
 	defer n.s.mu.Unlock()
 	return n.proc
 }
 
-func (n *stageNode) isDown() bool {
+func (n *scenarioNode) isDown() bool {
 	n.s.mu.Lock()
 	defer n.s.mu.Unlock()
 	return n.down
 }
 
-func (n *stageNode) ring() *ring.Epoch {
+func (n *scenarioNode) ring() *ring.Epoch {
 	n.s.mu.Lock()
 	defer n.s.mu.Unlock()
 	return n.epoch
@@ -179,7 +179,7 @@ func (p *process) died() bool {
 	}
 }
 
-func (s *stage) node(id ring.NodeID) *stageNode {
+func (s *scenarioCluster) node(id ring.NodeID) *scenarioNode {
 	for _, n := range s.nodes {
 		if n.id == id {
 			return n
@@ -200,35 +200,35 @@ func (p *process) cluster() *fakeView {
 			}
 			return Up
 		},
-		latency: func(id ring.NodeID) time.Duration { return s.node(id).trip },
+		latency: func(id ring.NodeID) time.Duration { return s.node(id).messageLatency },
 	}
 }
 
 // call simulates an RPC to a node. A dead process can neither send nor reply.
-func (p *process) call(ctx context.Context, to *stageNode, handle func(*process) error) error {
+func (p *process) call(ctx context.Context, to *scenarioNode, handle func(*process) error) error {
 	if p.died() {
 		return errDied
 	}
 	if to == p.node {
 		return handle(p)
 	}
-	if err := p.node.s.travel(ctx, p.node, to); err != nil {
+	if err := p.node.s.simulateDelivery(ctx, p.node, to); err != nil {
 		return err
 	}
 	err := errRefused
 	if target := to.process(); target != nil {
 		err = handle(target)
 	}
-	if p.node.s.isCut(to, p.node) {
+	if p.node.s.isLinkBlocked(to, p.node) {
 		<-ctx.Done()
 		return ctx.Err()
 	}
 	return err
 }
 
-func (s *stage) travel(ctx context.Context, from, to *stageNode) error {
+func (s *scenarioCluster) simulateDelivery(ctx context.Context, from, to *scenarioNode) error {
 	s.mu.Lock()
-	down, cut, held := to.down, s.cut[[2]*stageNode{from, to}], s.held[to]
+	down, cut, held := to.down, s.blockedLinks[[2]*scenarioNode{from, to}], s.held[to]
 	s.mu.Unlock()
 	if down {
 		return errRefused
@@ -245,28 +245,28 @@ func (s *stage) travel(ctx context.Context, from, to *stageNode) error {
 		}
 	}
 	select {
-	case <-time.After(to.trip):
+	case <-time.After(to.messageLatency):
 		return nil
 	case <-ctx.Done():
 		return ctx.Err()
 	}
 }
 
-func (s *stage) isCut(from, to *stageNode) bool {
+func (s *scenarioCluster) isLinkBlocked(from, to *scenarioNode) bool {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	return s.cut[[2]*stageNode{from, to}]
+	return s.blockedLinks[[2]*scenarioNode{from, to}]
 }
 
 func (p *process) replicas() *fakeReplicas {
 	s := p.node.s
 	return &fakeReplicas{
-		createVersion: p.mint,
+		createVersion: p.createLocalVersion,
 		write: p.messages.write(func(ctx context.Context, id ring.NodeID, req WriteRequest) error {
 			if err := p.call(ctx, s.node(id), func(to *process) error { return to.write(ctx, req) }); err != nil {
 				return err
 			}
-			return p.acked(ctx)
+			return p.recordAck(ctx)
 		}),
 		read: p.messages.read(func(ctx context.Context, id ring.NodeID, req ReadRequest) (reply ReadReply, err error) {
 			err = p.call(ctx, s.node(id), func(to *process) error {
@@ -283,8 +283,8 @@ func (p *process) replicas() *fakeReplicas {
 	}
 }
 
-// acked counts an acknowledgment to p's coordinator, and kills p when the count reaches diesAfter.
-func (p *process) acked(ctx context.Context) error {
+// recordAck counts an acknowledgment to p's coordinator, and kills p when the count reaches diesAfter.
+func (p *process) recordAck(ctx context.Context) error {
 	s := p.node.s
 	s.mu.Lock()
 	p.acks++
@@ -302,7 +302,7 @@ func storageKey(item causal.ItemKey) storage.Key {
 	return storage.Key{Bucket: item.Bucket, Token: uint64(ring.TokenOf(item.Bucket, item.Partition)), Partition: item.Partition}
 }
 
-func (p *process) mint(ctx context.Context, req CreateVersionRequest) (CreatedVersion, error) {
+func (p *process) createLocalVersion(ctx context.Context, req CreateVersionRequest) (CreatedVersion, error) {
 	if p.died() {
 		return CreatedVersion{}, errDied
 	}
@@ -319,20 +319,20 @@ func (p *process) mint(ctx context.Context, req CreateVersionRequest) (CreatedVe
 		return CreatedVersion{}, err
 	}
 	if !res.AlreadyApplied {
-		p.node.s.christen(res.Version.Dot, p.node)
+		p.node.s.nameVersion(res.Version.Dot, p.node)
 	}
 	durable := p.messages.wait(func(ctx context.Context) error {
 		if err := commit.Wait(ctx); err != nil {
 			return err
 		}
-		return p.acked(ctx)
+		return p.recordAck(ctx)
 	})
 	return CreatedVersion{State: res.State, Version: res.Version, IsDuplicate: res.AlreadyApplied,
 		NotifyWhenDurable: durable}, nil
 }
 
 func (p *process) write(ctx context.Context, req WriteRequest) error {
-	if err := p.fence(req.Epoch, req.Group); err != nil {
+	if err := p.checkRequestEpoch(req.Epoch, req.Group); err != nil {
 		return err
 	}
 	if err := p.clock.Observe(req.State.MaxHLC()); err != nil {
@@ -345,7 +345,7 @@ func (p *process) write(ctx context.Context, req WriteRequest) error {
 }
 
 func (p *process) read(ctx context.Context, req ReadRequest) (ReadReply, error) {
-	if err := p.fence(req.Epoch, req.Group); err != nil {
+	if err := p.checkRequestEpoch(req.Epoch, req.Group); err != nil {
 		return ReadReply{}, err
 	}
 	state, err := p.store.Get(ctx, storageKey(req.Item))
@@ -356,8 +356,8 @@ func (p *process) read(ctx context.Context, req ReadRequest) (ReadReply, error) 
 	return reply, err
 }
 
-// fence returns an error if the node's epoch does not allow a request planned at the given one.
-func (p *process) fence(planned uint64, n int) error {
+// checkRequestEpoch returns an error if the node's epoch does not allow a request planned at the given one.
+func (p *process) checkRequestEpoch(planned uint64, n int) error {
 	epoch := p.node.ring()
 	if v := epoch.Fence(planned, p.node.s.partition, n); v != ring.Serve {
 		return fmt.Errorf("%v: planned at epoch %d, this node is at %d", v, planned, epoch.Number)
@@ -365,15 +365,15 @@ func (p *process) fence(planned uint64, n int) error {
 	return nil
 }
 
-// christen assigns a version its name in scenario output, such as v2@n1: its sequence number and
+// nameVersion assigns a version its name in scenario output, such as v2@n1: its sequence number and
 // the node that created it.
-func (s *stage) christen(d causal.Dot, by *stageNode) {
+func (s *scenarioCluster) nameVersion(d causal.Dot, by *scenarioNode) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	s.versions[d] = fmt.Sprintf("v%d@%s", len(s.versions)+1, by.name)
 }
 
-func (s *stage) nameOf(d causal.Dot) string {
+func (s *scenarioCluster) nameOf(d causal.Dot) string {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	return s.versions[d]
@@ -382,7 +382,7 @@ func (s *stage) nameOf(d causal.Dot) string {
 // hintSender delivers the hints of a process and reports each delivery to note.
 type hintSender struct {
 	p    *process
-	note func(target *stageNode, state causal.State, err error)
+	note func(target *scenarioNode, state causal.State, err error)
 }
 
 func (h hintSender) FullyHealthy(id ring.NodeID) bool { return !h.p.node.s.node(id).isDown() }
@@ -406,7 +406,7 @@ func (h hintSender) Send(ctx context.Context, target ring.NodeID, batch []hinted
 }
 
 // replay runs hinted handoff to the nodes that are up, and calls note for each delivery.
-func (p *process) replay(note func(target *stageNode, state causal.State, err error)) {
+func (p *process) replay(note func(target *scenarioNode, state causal.State, err error)) {
 	sender := hintSender{p, note}
 	r := hinted.New(hinted.Options{
 		Store: p.store.HintStore(), Members: sender, Sender: sender,
@@ -418,17 +418,17 @@ func (p *process) replay(note func(target *stageNode, state causal.State, err er
 	r.Run(ctx)
 }
 
-// stagePartitions keeps the size of an epoch's tables (partitions times ring.MaxReplicas) below
+// scenarioPartitions keeps the size of an epoch's tables (partitions times ring.MaxReplicas) below
 // 128, so that it encodes as a one-byte varint.
-const stagePartitions = 16
+const scenarioPartitions = 16
 
 // epochAt returns an epoch that follows an aborted rebalance of all partitions. The owners are
 // unchanged, but other nodes also counted between epochs changed-1 and changed. If changed is zero,
 // no partition has ever moved. The epoch is built from its encoding, because reaching such numbers
 // would take many rebalances.
-func (s *stage) epochAt(number, changed uint64) *ring.Epoch {
+func (s *scenarioCluster) epochAt(number, changed uint64) *ring.Epoch {
 	const head, tail = 3, 4 // format, kind, number; two tables of one run of zeros
-	const cells = stagePartitions * ring.MaxReplicas
+	const cells = scenarioPartitions * ring.MaxReplicas
 	genesis := ring.AppendEpoch(nil, ring.Genesis(s.layout))
 	b := binary.AppendUvarint(genesis[:head-1:head-1], number)
 	b = append(b, genesis[head:len(genesis)-tail]...)

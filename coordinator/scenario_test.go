@@ -48,48 +48,48 @@ func TestScenarios(t *testing.T) {
 }
 
 type scenario struct {
-	*stage
+	*scenarioCluster
 	contexts map[string]causal.Past
 	ids      map[string]causal.RequestID
 	rand     *rand.ChaCha8
 	moved    uint64 // the last epoch at which the item's owners changed
 }
 
-// land is long enough for all messages that are not held or dropped to arrive.
-const land = 20 * time.Millisecond
+// deliveryTime is long enough for all messages that are not held or dropped to arrive.
+const deliveryTime = 20 * time.Millisecond
 
 func (s *scenario) run(t *testing.T, d *datadriven.TestData) string {
 	if d.Cmd == "cluster" {
 		var nodes, n int
 		d.ScanArgs(t, "nodes", &nodes)
 		d.ScanArgs(t, "n", &n)
-		s.stage = newStage(t, nodes, n)
+		s.scenarioCluster = newScenarioCluster(t, nodes, n)
 		return ""
 	}
 	command, ok := map[string]func(*testing.T, *datadriven.TestData) string{
 		"put": s.put, "get": s.get, "show": s.show, "handoff": s.handoff, "wait": s.wait,
-		"down": s.setDown, "up": s.setUp, "crash": s.crash, "epoch": s.learn,
-		"cut": s.setCut, "mend": s.setCut, "hold": s.hold, "deliver": s.deliver,
+		"down": s.setDown, "up": s.setUp, "crash": s.crash, "epoch": s.setEpoch,
+		"cut": s.setLinkBlocked, "mend": s.setLinkBlocked, "hold": s.hold, "deliver": s.deliver,
 	}[d.Cmd]
 	if !ok {
 		d.Fatalf(t, "unknown command %s", d.Cmd)
 	}
 	out := command(t, d)
-	time.Sleep(land)
+	time.Sleep(deliveryTime)
 	synctest.Wait()
 	return out
 }
 
-// word returns the command's ith positional argument.
-func word(t *testing.T, d *datadriven.TestData, i int) string {
+// positionalArg returns the command's ith positional argument.
+func positionalArg(t *testing.T, d *datadriven.TestData, i int) string {
 	if i >= len(d.CmdArgs) {
 		d.Fatalf(t, "%s: too few arguments", d.Cmd)
 	}
 	return d.CmdArgs[i].Key
 }
 
-func (s *scenario) named(t *testing.T, d *datadriven.TestData, name string) *stageNode {
-	i := slices.IndexFunc(s.nodes, func(n *stageNode) bool { return n.name == name })
+func (s *scenario) named(t *testing.T, d *datadriven.TestData, name string) *scenarioNode {
+	i := slices.IndexFunc(s.nodes, func(n *scenarioNode) bool { return n.name == name })
 	if i < 0 {
 		d.Fatalf(t, "no node %s", name)
 	}
@@ -118,8 +118,8 @@ func (s *scenario) put(t *testing.T, d *datadriven.TestData) string {
 	if context != "" && !ok {
 		d.Fatalf(t, "no get has returned %s", context)
 	}
-	req.Write = causal.Write{Value: []byte(word(t, d, 0)), Context: past, RequestID: s.requestID(t, id)}
-	ctx, cancel := s.patience()
+	req.Write = causal.Write{Value: []byte(positionalArg(t, d, 0)), Context: past, RequestID: s.requestID(t, id)}
+	ctx, cancel := s.requestContext()
 	defer cancel()
 	res, err := p.coord.Put(ctx, req)
 	if p.died() {
@@ -128,7 +128,7 @@ func (s *scenario) put(t *testing.T, d *datadriven.TestData) string {
 	var b strings.Builder
 	switch {
 	case err != nil:
-		b.WriteString(fault(err))
+		b.WriteString(formatError(err))
 	case !res.IsDuplicate:
 		fmt.Fprintf(&b, "done: %s", s.nameOf(res.Version.Dot))
 	case res.Version.Dot == causal.Dot{}:
@@ -136,31 +136,31 @@ func (s *scenario) put(t *testing.T, d *datadriven.TestData) string {
 	default:
 		fmt.Fprintf(&b, "done: written before, as %s", s.nameOf(res.Version.Dot))
 	}
-	return s.tell(&b, res.Trace, res.Fallbacks)
+	return s.formatTrace(&b, res.Trace, res.Fallbacks)
 }
 
 func (s *scenario) get(t *testing.T, d *datadriven.TestData) string {
 	p := s.via(t, d)
 	req := GetRequest{Item: s.item, Group: s.n, Strict: d.HasArg("strict"), Sync: true, Explain: true}
 	d.ScanArgs(t, "r", &req.R)
-	ctx, cancel := s.patience()
+	ctx, cancel := s.requestContext()
 	defer cancel()
 	res, err := p.coord.Get(ctx, req)
 	var b strings.Builder
 	if err != nil {
-		b.WriteString(fault(err))
-		return s.tell(&b, res.Trace, res.Fallbacks)
+		b.WriteString(formatError(err))
+		return s.formatTrace(&b, res.Trace, res.Fallbacks)
 	}
 	var as string
 	if d.MaybeScanArgs(t, "as", &as); as != "" {
 		s.contexts[as] = res.State.Context()
 	}
 	b.WriteString(s.versionsOf(res.State))
-	return s.tell(&b, res.Trace, res.Fallbacks)
+	return s.formatTrace(&b, res.Trace, res.Fallbacks)
 }
 
-// patience returns a context with the client's request timeout.
-func (s *scenario) patience() (context.Context, context.CancelFunc) {
+// requestContext returns a context with the client's request timeout.
+func (s *scenario) requestContext() (context.Context, context.CancelFunc) {
 	return context.WithTimeout(s.t.Context(), time.Second)
 }
 
@@ -178,7 +178,7 @@ func (s *scenario) requestID(t *testing.T, name string) causal.RequestID {
 	return id
 }
 
-func fault(err error) string {
+func formatError(err error) string {
 	q, ok := errors.AsType[*QuorumError](err)
 	if !ok {
 		return err.Error()
@@ -186,8 +186,8 @@ func fault(err error) string {
 	return fmt.Sprintf("%v; required %d, received %d, live %d", q.Kind, q.Required, q.Received, q.Live)
 }
 
-// tell appends the messages that a request sent before its reply to b, and returns b's contents.
-func (s *scenario) tell(b *strings.Builder, trace *Trace, fallbacks int) string {
+// formatTrace appends the messages that a request sent before its reply to b, and returns b's contents.
+func (s *scenario) formatTrace(b *strings.Builder, trace *Trace, fallbacks int) string {
 	if fallbacks > 0 {
 		fmt.Fprintf(b, " (%d by a fallback)", fallbacks)
 	}
@@ -269,7 +269,7 @@ func (s *scenario) handoff(*testing.T, *datadriven.TestData) string {
 		if p == nil || n.isDown() {
 			continue
 		}
-		p.replay(func(target *stageNode, state causal.State, err error) {
+		p.replay(func(target *scenarioNode, state causal.State, err error) {
 			fmt.Fprintf(&b, "%s hands %s: %s", n.name, target.name, s.versionsOf(state))
 			if err != nil {
 				fmt.Fprintf(&b, ": %v", err)
@@ -281,7 +281,7 @@ func (s *scenario) handoff(*testing.T, *datadriven.TestData) string {
 }
 
 func (s *scenario) wait(t *testing.T, d *datadriven.TestData) string {
-	took, err := time.ParseDuration(word(t, d, 0))
+	took, err := time.ParseDuration(positionalArg(t, d, 0))
 	if err != nil {
 		d.Fatalf(t, "%v", err)
 	}
@@ -290,7 +290,7 @@ func (s *scenario) wait(t *testing.T, d *datadriven.TestData) string {
 }
 
 func (s *scenario) setDown(t *testing.T, d *datadriven.TestData) string {
-	n := s.named(t, d, word(t, d, 0))
+	n := s.named(t, d, positionalArg(t, d, 0))
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	n.down = true
@@ -298,7 +298,7 @@ func (s *scenario) setDown(t *testing.T, d *datadriven.TestData) string {
 }
 
 func (s *scenario) setUp(t *testing.T, d *datadriven.TestData) string {
-	n := s.named(t, d, word(t, d, 0))
+	n := s.named(t, d, positionalArg(t, d, 0))
 	if n.process() == nil {
 		n.start()
 	}
@@ -309,7 +309,7 @@ func (s *scenario) setUp(t *testing.T, d *datadriven.TestData) string {
 }
 
 func (s *scenario) crash(t *testing.T, d *datadriven.TestData) string {
-	n := s.named(t, d, word(t, d, 0))
+	n := s.named(t, d, positionalArg(t, d, 0))
 	var after string
 	if d.MaybeScanArgs(t, "after", &after); after == "" {
 		n.kill()
@@ -325,17 +325,17 @@ func (s *scenario) crash(t *testing.T, d *datadriven.TestData) string {
 	return ""
 }
 
-func (s *scenario) setCut(t *testing.T, d *datadriven.TestData) string {
+func (s *scenario) setLinkBlocked(t *testing.T, d *datadriven.TestData) string {
 	for i := range d.CmdArgs {
-		a, b, oneWay := strings.Cut(word(t, d, i), "->")
+		a, b, oneWay := strings.Cut(positionalArg(t, d, i), "->")
 		if !oneWay {
-			a, b, _ = strings.Cut(word(t, d, i), "-")
+			a, b, _ = strings.Cut(positionalArg(t, d, i), "-")
 		}
 		from, to := s.named(t, d, a), s.named(t, d, b)
 		s.mu.Lock()
-		s.cut[[2]*stageNode{from, to}] = d.Cmd == "cut"
+		s.blockedLinks[[2]*scenarioNode{from, to}] = d.Cmd == "cut"
 		if !oneWay {
-			s.cut[[2]*stageNode{to, from}] = d.Cmd == "cut"
+			s.blockedLinks[[2]*scenarioNode{to, from}] = d.Cmd == "cut"
 		}
 		s.mu.Unlock()
 	}
@@ -343,7 +343,7 @@ func (s *scenario) setCut(t *testing.T, d *datadriven.TestData) string {
 }
 
 func (s *scenario) hold(t *testing.T, d *datadriven.TestData) string {
-	n := s.named(t, d, word(t, d, 0))
+	n := s.named(t, d, positionalArg(t, d, 0))
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	s.held[n] = make(chan struct{})
@@ -351,7 +351,7 @@ func (s *scenario) hold(t *testing.T, d *datadriven.TestData) string {
 }
 
 func (s *scenario) deliver(t *testing.T, d *datadriven.TestData) string {
-	n := s.named(t, d, word(t, d, 0))
+	n := s.named(t, d, positionalArg(t, d, 0))
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	close(s.held[n])
@@ -359,9 +359,9 @@ func (s *scenario) deliver(t *testing.T, d *datadriven.TestData) string {
 	return ""
 }
 
-func (s *scenario) learn(t *testing.T, d *datadriven.TestData) string {
-	n := s.named(t, d, word(t, d, 0))
-	number, err := strconv.ParseUint(word(t, d, 1), 10, 64)
+func (s *scenario) setEpoch(t *testing.T, d *datadriven.TestData) string {
+	n := s.named(t, d, positionalArg(t, d, 0))
+	number, err := strconv.ParseUint(positionalArg(t, d, 1), 10, 64)
 	if err != nil {
 		d.Fatalf(t, "%v", err)
 	}

@@ -20,8 +20,8 @@ func TestProposalReachesLocalNodeFirst(t *testing.T) {
 			b := register.Ballot{Number: uint64(wallClock()), Actor: 9}
 			left := causal.ApplyRegisterWrite(causal.State{}, causal.Dot{Actor: 9, HLC: wallClock()}, causal.Write{Value: []byte("a")}, 0).WithBallot(b)
 			n := places[at]
-			places[2].set(0, true, false) // force a quorum of the other two owners
-			places[1].answer(&VoteRequest{Item: item, Message: register.Message[causal.State]{Kind: register.Accept, Ballot: b, Value: left}})
+			places[2].setFaults(0, true, false) // force a quorum of the other two owners
+			places[1].handleVote(&VoteRequest{Item: item, Message: register.Message[causal.State]{Kind: register.Accept, Ballot: b, Value: left}})
 			var asked []ring.NodeID
 			replicas := n.replicas()
 			vote := replicas.vote

@@ -36,14 +36,14 @@ func TestHintsOutliveAnyOutage(t *testing.T) {
 		}
 		g.run()
 		pause(time.Minute)
-		if got := g.got(peer); len(got) != 0 {
+		if got := g.deliveredTo(peer); len(got) != 0 {
 			t.Fatalf("%d were sent to a target that is away", len(got))
 		}
 		g.setDown(peer, false)
 		g.r.Wake(peer)
 		pause(time.Minute)
-		if got := g.got(peer); len(got) != len(want) || g.left(peer) != 0 {
-			t.Errorf("the target took %d of %d, %d are left", len(got), len(want), g.left(peer))
+		if got := g.deliveredTo(peer); len(got) != len(want) || g.pendingHints(peer) != 0 {
+			t.Errorf("the target took %d of %d, %d are left", len(got), len(want), g.pendingHints(peer))
 		}
 	})
 }

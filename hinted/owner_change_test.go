@@ -15,7 +15,7 @@ import (
 
 // Hints whose owners have changed do not wait for a target that is down, because they may have
 // counted toward a quorum and the target may never return. Other hints wait.
-func TestHintsThatHaveMovedGoWithoutTheirTarget(t *testing.T) {
+func TestRedirectedHintsDoNotWaitForTarget(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var change atomic.Bool
 		g := newRig(t, func(o *Options) {
@@ -28,14 +28,14 @@ func TestHintsThatHaveMovedGoWithoutTheirTarget(t *testing.T) {
 		g.run()
 		time.Sleep(time.Minute)
 		synctest.Wait()
-		if got := g.got(peer); len(got) > 0 {
+		if got := g.deliveredTo(peer); len(got) > 0 {
 			t.Fatalf("sent to a target that is down: %v", got)
 		}
 		change.Store(true)
 		g.r.RingChanged()
 		time.Sleep(time.Second)
 		synctest.Wait()
-		if got := g.got(peer); !slices.Equal(got, []string{"m1", "m2"}) {
+		if got := g.deliveredTo(peer); !slices.Equal(got, []string{"m1", "m2"}) {
 			t.Fatalf("sent %v, want those that have moved", got)
 		}
 		if got := g.store.HintStore().Stats(); len(got) != 1 || got[0].Items != 2 {
@@ -51,14 +51,14 @@ func TestHintsThatHaveMovedGoWithoutTheirTarget(t *testing.T) {
 		g.r.Wake(peer)
 		time.Sleep(time.Second)
 		synctest.Wait()
-		if got := g.got(peer); !slices.Equal(got[2:], []string{"stays1", "stays2"}) {
+		if got := g.deliveredTo(peer); !slices.Equal(got[2:], []string{"stays1", "stays2"}) {
 			t.Errorf("sent %v once it was back", got[2:])
 		}
 	})
 }
 
 // A redirected hint that fails to reach a quorum is retried without another ring change.
-func TestHintsThatHaveMovedAreTriedAgain(t *testing.T) {
+func TestRedirectedHintsAreRetried(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		g := newRig(t, func(o *Options) { rigOf(o).moved = func(storage.Hint) bool { return true } })
 		g.setDown(peer, true)
@@ -90,7 +90,7 @@ func TestRedirectedHintIsResentAfterItemChanges(t *testing.T) {
 		g.run()
 		time.Sleep(time.Minute)
 		synctest.Wait()
-		if sent, left := g.got(peer), g.store.HintStore().Stats(); len(sent) != 2 || len(left) > 0 {
+		if sent, left := g.deliveredTo(peer), g.store.HintStore().Stats(); len(sent) != 2 || len(left) > 0 {
 			t.Errorf("sent %v and kept %v, want two deliveries and no hints", sent, left)
 		}
 	})

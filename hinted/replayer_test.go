@@ -38,10 +38,10 @@ type rig struct {
 	o     Options
 	r     *Replayer
 
-	mu    sync.Mutex
-	down  map[ring.NodeID]bool
-	taken map[ring.NodeID][]string // accepted sort keys, in order
-	sends []time.Time
+	mu           sync.Mutex
+	down         map[ring.NodeID]bool
+	acceptedKeys map[ring.NodeID][]string // accepted sort keys, in order
+	sends        []time.Time
 	// refuse returns the delivery error for an item. If it is nil, all items are accepted. during
 	// runs while a batch is in flight, without mu held.
 	refuse func(target ring.NodeID, h Handoff) error
@@ -66,7 +66,7 @@ func (g *rig) IsLocalOwner(storage.Key) bool     { return g.owner }
 func (g *rig) OwnersChanged(h storage.Hint) bool { return g.moved != nil && g.moved(h) }
 
 func newRig(t *testing.T, tune func(*Options)) *rig {
-	g := &rig{t: t, fs: vfs.NewMem(), down: make(map[ring.NodeID]bool), taken: make(map[ring.NodeID][]string)}
+	g := &rig{t: t, fs: vfs.NewMem(), down: make(map[ring.NodeID]bool), acceptedKeys: make(map[ring.NodeID][]string)}
 	g.open()
 	g.o = Options{
 		Store:   g.store.HintStore(),
@@ -90,7 +90,7 @@ func newRig(t *testing.T, tune func(*Options)) *rig {
 // bytesPerSecond is the handoff rate limit of a throttled rig.
 const bytesPerSecond = 100_000
 
-func slowly(o *Options) {
+func withRateLimit(o *Options) {
 	o.Budget = budget.New(budget.Settings{HintsRate: bytesPerSecond, Now: time.Now})
 }
 
@@ -141,7 +141,7 @@ func (g *rig) Send(_ context.Context, target ring.NodeID, batch []Handoff) []err
 			errs[i] = g.refuse(target, h)
 		}
 		if errs[i] == nil {
-			g.taken[target] = append(g.taken[target], string(h.Hint.Key.Sort))
+			g.acceptedKeys[target] = append(g.acceptedKeys[target], string(h.Hint.Key.Sort))
 		}
 	}
 	return errs
@@ -178,7 +178,7 @@ func (g *rig) hints(target ring.NodeID, n, size int) (sorts []string) {
 	return sorts
 }
 
-func (g *rig) left(target ring.NodeID) int64 {
+func (g *rig) pendingHints(target ring.NodeID) int64 {
 	for _, s := range g.store.HintStore().Stats() {
 		if s.Target == storage.NodeID(target) {
 			return s.Items
@@ -193,10 +193,10 @@ func (g *rig) setDown(id ring.NodeID, down bool) {
 	g.down[id] = down
 }
 
-func (g *rig) got(id ring.NodeID) []string {
+func (g *rig) deliveredTo(id ring.NodeID) []string {
 	g.mu.Lock()
 	defer g.mu.Unlock()
-	return slices.Clone(g.taken[id])
+	return slices.Clone(g.acceptedKeys[id])
 }
 
 // pause advances fake time by d and waits for the bubble's goroutines to block.
@@ -212,13 +212,13 @@ func TestHintsAreSentOldestFirstAfterRestart(t *testing.T) {
 		wantOther := g.hints(other, 5, 10)
 		g.run()
 		pause(10 * time.Millisecond)
-		if got := g.got(peer); !slices.Equal(got, want) {
+		if got := g.deliveredTo(peer); !slices.Equal(got, want) {
 			t.Errorf("the target took %v, want %v", got, want)
 		}
-		if got := g.got(other); !slices.Equal(got, wantOther) {
+		if got := g.deliveredTo(other); !slices.Equal(got, wantOther) {
 			t.Errorf("the other target took %v, want %v", got, wantOther)
 		}
-		if n := g.left(peer) + g.left(other); n != 0 {
+		if n := g.pendingHints(peer) + g.pendingHints(other); n != 0 {
 			t.Errorf("%d hints are left", n)
 		}
 		if s := g.r.Stats(); s.Delivered != 3*maxBatchItems+5 || s.Failed+s.Changed != 0 || s.Corrupt != 0 || s.Active != 0 || s.Bytes == 0 {
@@ -241,14 +241,14 @@ func TestHintsAreAcknowledgedIndividually(t *testing.T) {
 		g.hints(peer, 10, 10)
 		g.run()
 		pause(10 * time.Millisecond)
-		if n := g.left(peer); n != 2 {
+		if n := g.pendingHints(peer); n != 2 {
 			t.Fatalf("%d hints are left after the first pass, want the two refused", n)
 		}
 		pause(2 * time.Second)
-		if n := g.left(peer); n != 0 {
+		if n := g.pendingHints(peer); n != 0 {
 			t.Errorf("%d hints are left", n)
 		}
-		if got := g.got(peer); len(got) != 10 {
+		if got := g.deliveredTo(peer); len(got) != 10 {
 			t.Errorf("the target took %v", got)
 		}
 		if s := g.r.Stats(); s.Delivered != 10 || s.Failed != 4 {
@@ -268,39 +268,39 @@ func TestItemChangedInFlightIsResent(t *testing.T) {
 		g.owner = true
 		g.run()
 		pause(10 * time.Millisecond)
-		if got := g.got(peer); !slices.Equal(got, []string{"a", "a"}) {
+		if got := g.deliveredTo(peer); !slices.Equal(got, []string{"a", "a"}) {
 			t.Fatalf("the target took %v", got)
 		}
 		state, err := g.store.Get(context.Background(), key("a"))
 		if err != nil || state.Digest() != last {
 			t.Errorf("what was sent last is not the present state (%v)", err)
 		}
-		if s := g.r.Stats(); s.Changed != 1 || s.Delivered != 1 || g.left(peer) != 0 {
+		if s := g.r.Stats(); s.Changed != 1 || s.Delivered != 1 || g.pendingHints(peer) != 0 {
 			t.Errorf("stats are %+v", s)
 		}
 	})
 }
 
-func TestReplayStopsWhenTheTargetGoesDownAndGoesOnWhenItIsWoken(t *testing.T) {
+func TestReplayPausesWhileTargetIsDown(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		g := newRig(t, slowly)
+		g := newRig(t, withRateLimit)
 		want := g.hints(peer, 4*maxBatchItems, 1000)
 		g.run()
 		pause(time.Second)
 		g.setDown(peer, true)
 		synctest.Wait()
-		before := len(g.got(peer))
+		before := len(g.deliveredTo(peer))
 		if before == 0 || before == len(want) {
 			t.Fatalf("%d hints were sent before the target went down", before)
 		}
 		pause(30 * time.Minute)
-		if now := len(g.got(peer)); now != before {
+		if now := len(g.deliveredTo(peer)); now != before {
 			t.Errorf("%d hints were sent to a target that is down", now-before)
 		}
 		g.setDown(peer, false)
 		g.r.Wake(peer)
 		pause(10 * time.Second)
-		if got := g.got(peer); !slices.Equal(got, want) {
+		if got := g.deliveredTo(peer); !slices.Equal(got, want) {
 			t.Errorf("the target took %v, want %v", got, want)
 		}
 	})
@@ -310,15 +310,15 @@ func TestReplayIsThrottled(t *testing.T) {
 	for _, size := range []int{100, 5_000, 100_000} { // batches are limited to 64 items or 1 MiB
 		synctest.Test(t, func(t *testing.T) {
 			const total = 2_000_000
-			g := newRig(t, slowly)
+			g := newRig(t, withRateLimit)
 			n := min(total/size, 400)
 			g.hints(peer, n, size)
 			start := time.Now()
 			g.run()
-			for g.left(peer) > 0 {
+			for g.pendingHints(peer) > 0 {
 				pause(50 * time.Millisecond)
 				if time.Since(start) > time.Minute {
-					t.Fatalf("%d hints are left after a minute", g.left(peer))
+					t.Fatalf("%d hints are left after a minute", g.pendingHints(peer))
 				}
 			}
 			took := g.sends[len(g.sends)-1].Sub(start).Seconds()
@@ -345,13 +345,13 @@ func TestFailingTargetBacksOff(t *testing.T) {
 				t.Errorf("try %d came %v after the one before, want %v to %v", i, gap, limit/2, limit)
 			}
 		}
-		if n := g.left(peer); n != 3 {
+		if n := g.pendingHints(peer); n != 3 {
 			t.Errorf("%d hints are left, want all 3", n)
 		}
 	})
 }
 
-func TestItemsThatAreAlwaysRefusedDoNotBlockTheOthers(t *testing.T) {
+func TestRejectedItemsDoNotBlockReplay(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		g := newRig(t, nil)
 		never := g.hints(peer, maxBatchItems+5, 10)[:maxBatchItems] // a whole batch
@@ -363,7 +363,7 @@ func TestItemsThatAreAlwaysRefusedDoNotBlockTheOthers(t *testing.T) {
 		}
 		g.run()
 		pause(5 * time.Second)
-		if n := g.left(peer); n != maxBatchItems {
+		if n := g.pendingHints(peer); n != maxBatchItems {
 			t.Errorf("%d hints are left, want those refused", n)
 		}
 	})
@@ -393,7 +393,7 @@ func TestOnlyOwnersKeepRecords(t *testing.T) {
 
 func TestReplayResumesAfterRestart(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		g := newRig(t, slowly)
+		g := newRig(t, withRateLimit)
 		want := g.hints(peer, 4*maxBatchItems, 1000)
 		g.run()
 		pause(time.Second)
@@ -401,14 +401,14 @@ func TestReplayResumesAfterRestart(t *testing.T) {
 		if err := g.store.Close(); err != nil {
 			t.Fatal(err)
 		}
-		before := len(g.got(peer))
+		before := len(g.deliveredTo(peer))
 		g.open()
 		g.o.Store = g.store.HintStore()
 		g.run()
 		pause(10 * time.Second)
-		got := g.got(peer)
-		if before == 0 || before >= len(want) || g.left(peer) != 0 {
-			t.Fatalf("%d were sent before the restart, %d are left", before, g.left(peer))
+		got := g.deliveredTo(peer)
+		if before == 0 || before >= len(want) || g.pendingHints(peer) != 0 {
+			t.Fatalf("%d were sent before the restart, %d are left", before, g.pendingHints(peer))
 		}
 		if !slices.Equal(got, want) {
 			t.Errorf("the target took %v, want %v", got, want)
@@ -416,13 +416,13 @@ func TestReplayResumesAfterRestart(t *testing.T) {
 	})
 }
 
-// torn is a hint store that simulates corruption of one item's hint and another item's record.
-type torn struct {
+// corruptHintStore is a hint store that simulates corruption of one item's hint and another item's record.
+type corruptHintStore struct {
 	*storage.HintStore
 	hint, record string
 }
 
-func (s torn) List(target storage.NodeID, after *storage.Hint, limit int) ([]storage.Hint, error) {
+func (s corruptHintStore) List(target storage.NodeID, after *storage.Hint, limit int) ([]storage.Hint, error) {
 	list, err := s.HintStore.List(target, after, limit)
 	n := len(list)
 	list = slices.DeleteFunc(list, func(h storage.Hint) bool { return string(h.Key.Sort) == s.hint })
@@ -432,21 +432,21 @@ func (s torn) List(target storage.NodeID, after *storage.Hint, limit int) ([]sto
 	return list, err
 }
 
-func (s torn) ItemState(ctx context.Context, h storage.Hint) (causal.State, bool, error) {
+func (s corruptHintStore) ItemState(ctx context.Context, h storage.Hint) (causal.State, bool, error) {
 	if string(h.Key.Sort) == s.record {
 		return causal.State{}, false, &storage.CorruptRecordError{What: "item", Err: errors.New("torn")}
 	}
 	return s.HintStore.ItemState(ctx, h)
 }
 
-func TestHintsThatCannotBeReadDoNotStopTheOthers(t *testing.T) {
+func TestCorruptHintsDoNotBlockReplay(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		g := newRig(t, nil)
-		g.o.Store = torn{HintStore: g.store.HintStore(), hint: "037", record: "111"}
+		g.o.Store = corruptHintStore{HintStore: g.store.HintStore(), hint: "037", record: "111"}
 		g.hints(peer, 2*maxBatchItems+2, 10)
 		g.run()
 		pause(time.Minute)
-		if got := g.got(peer); len(got) != 2*maxBatchItems {
+		if got := g.deliveredTo(peer); len(got) != 2*maxBatchItems {
 			t.Errorf("the target took %v, want the %d that can be read", got, 2*maxBatchItems)
 		}
 		if s := g.r.Stats(); s.Corrupt != 2 || s.Delivered != 2*maxBatchItems {

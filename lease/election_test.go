@@ -39,7 +39,7 @@ func TestElection(t *testing.T) {
 			}
 		}
 		expect("nobody")
-		var links []*link
+		var links []*partitionableClient
 		var elections []*Election
 		for i := range 2 {
 			links = append(links, connect(t, cluster))
@@ -62,7 +62,7 @@ func TestElection(t *testing.T) {
 		if leader, err := watcher.Leader(ctx); err != nil || leader == nil || leader.Label != "n0" {
 			t.Fatalf("%+v leads, %v", leader, err)
 		}
-		links[0].cut(true)
+		links[0].setPartitioned(true)
 		held := <-won
 		for got := range seen { // the observer may miss the brief period without a leader
 			if got == "n1" {
@@ -87,7 +87,7 @@ func TestElection(t *testing.T) {
 }
 
 // Lease operations reject an existing bucket that is not linearizable.
-func TestOrdinaryBucket(t *testing.T) {
+func TestNonLinearizableBucketIsRejected(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		l := connect(t, memcluster.Start(t, 1))
 		if _, err := Acquire(t.Context(), l.Client, "job",
@@ -118,8 +118,8 @@ func TestOrdinaryBucket(t *testing.T) {
 func TestObserveReportsNoLeaderAfterFailedRead(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		l := connect(t, memcluster.Start(t, 3))
-		l.cut(true)
-		defer time.AfterFunc(time.Minute, func() { l.cut(false) }).Stop()
+		l.setPartitioned(true)
+		defer time.AfterFunc(time.Minute, func() { l.setPartitioned(false) }).Stop()
 		ctx, cancel := context.WithTimeout(t.Context(), 5*time.Minute)
 		defer cancel()
 		for leader, err := range NewElection(l.Client, "shop").Observe(ctx) {

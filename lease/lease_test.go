@@ -23,8 +23,8 @@ import (
 
 func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
 
-// link is a client that a test can partition from the cluster.
-type link struct {
+// partitionableClient is a client that a test can partition from the cluster.
+type partitionableClient struct {
 	*client.Client
 	cluster *memcluster.Cluster
 	mu      sync.Mutex
@@ -32,9 +32,9 @@ type link struct {
 	conns   []net.Conn
 }
 
-func connect(t *testing.T, cluster *memcluster.Cluster) *link {
+func connect(t *testing.T, cluster *memcluster.Cluster) *partitionableClient {
 	t.Helper()
-	l := &link{cluster: cluster}
+	l := &partitionableClient{cluster: cluster}
 	c, err := client.Open(t.Context(), cluster.Addrs(), client.DialWith(l.dial))
 	if err != nil {
 		t.Fatal(err)
@@ -48,7 +48,7 @@ func connect(t *testing.T, cluster *memcluster.Cluster) *link {
 	return l
 }
 
-func (l *link) dial(ctx context.Context, addr string) (net.Conn, error) {
+func (l *partitionableClient) dial(ctx context.Context, addr string) (net.Conn, error) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	if l.down {
@@ -61,7 +61,7 @@ func (l *link) dial(ctx context.Context, addr string) (net.Conn, error) {
 	return conn, err
 }
 
-func (l *link) cut(down bool) {
+func (l *partitionableClient) setPartitioned(down bool) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	l.down = down
@@ -71,7 +71,7 @@ func (l *link) cut(down bool) {
 	l.conns = nil
 }
 
-func acquire(t *testing.T, l *link, name string, opts ...Option) *Held {
+func acquire(t *testing.T, l *partitionableClient, name string, opts ...Option) *Held {
 	t.Helper()
 	held, err := Acquire(t.Context(), l.Client, name, opts...)
 	if err != nil {
@@ -91,7 +91,7 @@ func release(t *testing.T, held *Held) {
 }
 
 // Fencing tokens increase regardless of how the previous lease ended.
-func TestTokensRise(t *testing.T) {
+func TestTokensIncrease(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		l := connect(t, memcluster.Start(t, 3))
 		ctx, last := t.Context(), uint64(0)
@@ -138,7 +138,7 @@ func TestTokensRise(t *testing.T) {
 }
 
 // A holder that is partitioned from the cluster loses its lease before another client acquires it.
-func TestHolderThatIsCutOff(t *testing.T) {
+func TestPartitionedHolder(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		cluster := memcluster.Start(t, 3)
 		first, second := connect(t, cluster), connect(t, cluster)
@@ -150,7 +150,7 @@ func TestHolderThatIsCutOff(t *testing.T) {
 		if err := held.Context().Err(); err != nil {
 			t.Fatalf("the lease has ended: %v", context.Cause(held.Context()))
 		}
-		first.cut(true)
+		first.setPartitioned(true)
 		next := acquire(t, second, "job", Label("second"))
 		select {
 		case <-held.Context().Done():
@@ -160,7 +160,7 @@ func TestHolderThatIsCutOff(t *testing.T) {
 		if cause := context.Cause(held.Context()); !errors.Is(cause, ErrLost) {
 			t.Errorf("the first one has ended with %v", cause)
 		}
-		first.cut(false)
+		first.setPartitioned(false)
 		time.Sleep(30 * time.Second) // wait for the client to reconnect
 		// Late operations by the first holder have no effect.
 		if err := held.Release(); err != nil {
@@ -251,7 +251,7 @@ func TestNeverTwoHolders(t *testing.T) {
 						if holders.Add(1) > 1 {
 							t.Errorf("two holders at %v", time.Now())
 						}
-						l.cut(rng.IntN(2) == 0)
+						l.setPartitioned(rng.IntN(2) == 0)
 						select {
 						case <-held.Context().Done():
 						case <-time.After(time.Duration(rng.IntN(10_000)) * time.Millisecond):
@@ -259,7 +259,7 @@ func TestNeverTwoHolders(t *testing.T) {
 						holders.Add(-1)
 					}
 					_ = held.Release() // fails if the client is partitioned
-					l.cut(false)
+					l.setPartitioned(false)
 				}
 			})
 		}

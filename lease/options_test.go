@@ -41,8 +41,8 @@ func (c *optionCase) holder(bucket string) Info {
 	return *i
 }
 
-// keep releases a lease at the end of the test.
-func (c *optionCase) keep(h *Held, err error) error {
+// releaseOnCleanup releases a lease at the end of the test.
+func (c *optionCase) releaseOnCleanup(h *Held, err error) error {
 	if err == nil {
 		c.t.Cleanup(func() { _ = h.Release() })
 	}
@@ -58,14 +58,14 @@ var optionFunctions = map[string]struct {
 	call     func(*optionCase, Option) error
 }{
 	"Acquire": {holderOptions, true, func(c *optionCase, o Option) error {
-		return c.keep(Acquire(c.t.Context(), c.client, c.name, o))
+		return c.releaseOnCleanup(Acquire(c.t.Context(), c.client, c.name, o))
 	}},
 	"NewElection": {holderOptions, true, func(c *optionCase, o Option) error {
 		e := NewElection(c.client, c.name, o)
 		if _, err := e.Leader(c.t.Context()); err != nil {
 			return err
 		}
-		return c.keep(e.Campaign(c.t.Context()))
+		return c.releaseOnCleanup(e.Campaign(c.t.Context()))
 	}},
 	"Take": {holderOptions, true, func(c *optionCase, o Option) error {
 		_, err := Take(c.t.Context(), c.client, c.name, o)

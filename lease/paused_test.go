@@ -17,7 +17,7 @@ func hang(ctx context.Context, _ string, _ any) error {
 
 // The test runs in fake time. Whichever node stops answering, and whenever the lease becomes free
 // after that, a waiter gets it within 3 s.
-func TestWaiterLeavesAPausedNode(t *testing.T) {
+func TestWaiterFailsOverFromPausedNode(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		cluster := memcluster.Start(t, 3)
 		for _, paused := range cluster.Nodes {

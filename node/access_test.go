@@ -20,37 +20,37 @@ import (
 // have leaked data from other systems.
 func TestUsersWithLimitedPermissions(t *testing.T) {
 	t.Parallel()
-	g := startGuarded(t, asItIs)
-	for name, test := range map[string]func(*testing.T, *guarded){
-		"who may write sees what is there":       writeAlone,
+	g := startSecureNode(t, keepDefaultConfig)
+	for name, test := range map[string]func(*testing.T, *secureNode){
+		"who may write sees what is there":       writeOnlyUserCannotRead,
 		"a right that was revoked lives on":      revokedWhileOpen,
 		"a certificate that has expired does":    expiredWhileOpen,
 		"tokens of one bucket open another":      tokensOfAnotherBucket,
-		"a bucket's new namesake has its rights": namesake,
+		"a bucket's new namesake has its rights": recreatedBucketLosesGrants,
 		"conflict samples reveal keys":           conflictSamplesRequireRead,
 	} {
-		t.Run(name, func(t *testing.T) { test(t, g.in(t)) })
+		t.Run(name, func(t *testing.T) { test(t, g.forSubtest(t)) })
 	}
 }
 
-func (g *guarded) bucket(name string) {
+func (g *secureNode) bucket(name string) {
 	g.t.Helper()
-	_, err := pb.NewClusterClient(g.conn(g.as(user("admin"), time.Hour))).CreateBucket(g.t.Context(), &pb.CreateBucketRequest{Bucket: &pb.Bucket{Name: name}})
+	_, err := pb.NewClusterClient(g.conn(g.tlsConfigFor(user("admin"), time.Hour))).CreateBucket(g.t.Context(), &pb.CreateBucketRequest{Bucket: &pb.Bucket{Name: name}})
 	if err != nil {
 		g.t.Fatal(err)
 	}
 }
 
-// text serializes everything a client can see in a response, including error details.
-func text(reply proto.Message, err error) string {
+// serializeResponse serializes everything a client can see in a response, including error details.
+func serializeResponse(reply proto.Message, err error) string {
 	raw, _ := proto.Marshal(reply) // reply was decoded from the wire, so it can be encoded
 	details, _ := proto.Marshal(status.Convert(err).Proto())
 	return string(raw) + string(details)
 }
 
-// writeAlone triggers every write response and the rejection of all other calls on an item with
+// writeOnlyUserCannotRead triggers every write response and the rejection of all other calls on an item with
 // siblings. No response may contain a value or a sort key.
-func writeAlone(t *testing.T, g *guarded) {
+func writeOnlyUserCannotRead(t *testing.T, g *secureNode) {
 	const secret = "PLANTED"
 	g.bucket("letters")
 	admin, app := g.kv("admin"), g.kv("writer")
@@ -70,7 +70,7 @@ func writeAlone(t *testing.T, g *guarded) {
 		t.Fatal(err)
 	}
 	got, err := g.kv("reader").Get(t.Context(), &pb.GetRequest{Bucket: "letters", Key: itemKey("box")})
-	if err != nil || len(got.GetVersions()) != 3 || !strings.Contains(text(got, nil), secret) {
+	if err != nil || len(got.GetVersions()) != 3 || !strings.Contains(serializeResponse(got, nil), secret) {
 		t.Fatalf("a reader sees %v, %v", got, err)
 	}
 
@@ -86,13 +86,13 @@ func writeAlone(t *testing.T, g *guarded) {
 		r := &pb.PutRequest{Bucket: "letters", Key: itemKey("box"), Value: []byte("mine"), Options: proto.CloneOf(explain)}
 		change(r)
 		single, err := app.Put(t.Context(), r)
-		if strings.Contains(text(single, err), secret) {
+		if strings.Contains(serializeResponse(single, err), secret) {
 			t.Errorf("a put %s is answered %v, %v", name, single, err)
 		}
 		batch, err := app.BatchPut(t.Context(), &pb.BatchPutRequest{Bucket: "letters", Options: r.GetOptions(), Items: []*pb.BatchPutItem{
 			{Key: r.GetKey(), Value: r.GetValue(), Context: r.GetContext(), RequestId: r.GetRequestId()},
 		}})
-		if strings.Contains(text(batch, err), secret) {
+		if strings.Contains(serializeResponse(batch, err), secret) {
 			t.Errorf("a batch %s is answered %v, %v", name, batch, err)
 		}
 	}
@@ -142,7 +142,7 @@ func writeAlone(t *testing.T, g *guarded) {
 			return stream.Recv()
 		},
 	} {
-		if reply, err := call(t.Context()); status.Code(err) != codes.PermissionDenied || strings.Contains(text(nil, err), secret) {
+		if reply, err := call(t.Context()); status.Code(err) != codes.PermissionDenied || strings.Contains(serializeResponse(nil, err), secret) {
 			t.Errorf("a %s is answered %v, %v", name, reply, err)
 		}
 	}
@@ -163,7 +163,7 @@ type session struct {
 	next uint64
 }
 
-func (g *guarded) session(kv pb.KVClient) *session {
+func (g *secureNode) session(kv pb.KVClient) *session {
 	g.t.Helper()
 	stream, err := kv.Session(g.t.Context())
 	if err != nil {
@@ -189,7 +189,7 @@ func (s *session) get(bucket string) (codes.Code, error) {
 }
 
 // revokedWhileOpen revokes a permission while a session is open and a scan is in flight.
-func revokedWhileOpen(t *testing.T, g *guarded) {
+func revokedWhileOpen(t *testing.T, g *secureNode) {
 	g.bucket("large")
 	admin := g.kv("admin")
 	for i := range 24 { // more unread data than the connection can buffer
@@ -226,9 +226,9 @@ func revokedWhileOpen(t *testing.T, g *guarded) {
 }
 
 // expiredWhileOpen keeps a session open for longer than its certificate is valid.
-func expiredWhileOpen(t *testing.T, g *guarded) {
+func expiredWhileOpen(t *testing.T, g *secureNode) {
 	g.grant(&pb.Grant{To: "brief", Right: pb.Right_RIGHT_READ, Bucket: "default"})
-	app := pb.NewKVClient(g.conn(g.as(user("brief"), 6*time.Second)))
+	app := pb.NewKVClient(g.conn(g.tlsConfigFor(user("brief"), 6*time.Second)))
 	s := g.session(app)
 	if code, err := s.get("default"); code != codes.OK || err != nil {
 		t.Fatalf("a get in the session: %v, %v", code, err)
@@ -255,7 +255,7 @@ func expiredWhileOpen(t *testing.T, g *guarded) {
 
 // tokensOfAnotherBucket presents the page tokens and causal contexts of one bucket to another
 // bucket with the same keys.
-func tokensOfAnotherBucket(t *testing.T, g *guarded) {
+func tokensOfAnotherBucket(t *testing.T, g *secureNode) {
 	g.bucket("theirs")
 	g.bucket("mine")
 	admin := g.kv("admin")
@@ -301,9 +301,9 @@ func tokensOfAnotherBucket(t *testing.T, g *guarded) {
 	}
 }
 
-// namesake checks that a grant does not survive dropping a bucket and recreating it under the same
+// recreatedBucketLosesGrants checks that a grant does not survive dropping a bucket and recreating it under the same
 // name.
-func namesake(t *testing.T, g *guarded) {
+func recreatedBucketLosesGrants(t *testing.T, g *secureNode) {
 	g.bucket("leased")
 	g.grant(&pb.Grant{To: "tenant", Right: pb.Right_RIGHT_READ, Bucket: "leased"})
 	app := g.kv("tenant")
@@ -311,7 +311,7 @@ func namesake(t *testing.T, g *guarded) {
 	if _, err := app.Get(t.Context(), get); err != nil {
 		t.Fatal(err)
 	}
-	if _, err := pb.NewClusterClient(g.conn(g.as(user("admin"), time.Hour))).DropBucket(t.Context(), &pb.DropBucketRequest{Name: "leased"}); err != nil {
+	if _, err := pb.NewClusterClient(g.conn(g.tlsConfigFor(user("admin"), time.Hour))).DropBucket(t.Context(), &pb.DropBucketRequest{Name: "leased"}); err != nil {
 		t.Fatal(err)
 	}
 	g.bucket("leased")

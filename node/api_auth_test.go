@@ -24,14 +24,14 @@ import (
 
 // apiProbe is a node with certificates whose API handler passes each request's context to the test.
 type apiProbe struct {
-	withLogins
+	loginNode
 	backend  *APIBackend
 	contexts chan context.Context
 }
 
 func startAPIProbe(t *testing.T, clientTLS string) *apiProbe {
 	p := &apiProbe{contexts: make(chan context.Context, 1)}
-	p.guarded = startGuardedWith(t, Options{
+	p.secureNode = startSecureNodeWith(t, Options{
 		Logger: slog.New(slog.NewTextHandler(&p.log, nil)),
 		API:    func(b *APIBackend) http.Handler { p.backend = b; return p },
 	}, func(c *config.Config) { c.APIAddr, c.ClientTLS = "127.0.0.1:0", clientTLS })
@@ -44,7 +44,7 @@ func (p *apiProbe) ServeHTTP(_ http.ResponseWriter, r *http.Request) {
 
 // requestContext returns the context of an API request without a client certificate.
 func (p *apiProbe) requestContext(scheme string) context.Context {
-	web := &http.Client{Transport: &http.Transport{TLSClientConfig: p.as(identity.Name{}, 0)}}
+	web := &http.Client{Transport: &http.Transport{TLSClientConfig: p.tlsConfigFor(identity.Name{}, 0)}}
 	defer web.CloseIdleConnections()
 	reply, err := web.Get(scheme + "://" + p.Addrs().API)
 	if err != nil {
@@ -55,7 +55,7 @@ func (p *apiProbe) requestContext(scheme string) context.Context {
 }
 
 func (p *apiProbe) clientOf(name string) *client.Client {
-	c, err := client.Open(p.t.Context(), []string{p.Addrs().Client}, client.WithTLS(p.as(user(name), time.Hour)))
+	c, err := client.Open(p.t.Context(), []string{p.Addrs().Client}, client.WithTLS(p.tlsConfigFor(user(name), time.Hour)))
 	if err != nil {
 		p.t.Fatal(err)
 	}
@@ -66,7 +66,7 @@ func (p *apiProbe) clientOf(name string) *client.Client {
 func TestAccessKeyLifecycle(t *testing.T) {
 	long.Test(t)
 	p := startAPIProbe(t, config.TLSRequire)
-	p.until("the node has a key", func() bool { return len(p.accessControl.Manager().Keys()) > 0 })
+	p.waitUntil("the node has a key", func() bool { return len(p.accessControl.Manager().Keys()) > 0 })
 	admin, ctx := p.clientOf("admin"), p.requestContext("https")
 	token, err := admin.CreateToken(t.Context(), "app", time.Hour, client.AsAccessKey())
 	if err != nil {

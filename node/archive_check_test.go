@@ -84,7 +84,7 @@ func TestArchiveCheckHasBoundedCost(t *testing.T) {
 		if n := poll(func() {
 			_, err := cl.DescribeArchive(t.Context())
 			must(t, err)
-			figureOf(t, c, "archive_unrestorable")
+			readMetric(t, c, "archive_unrestorable")
 		}); n != 0 {
 			t.Errorf("progress polls and scrapes listed the archive %d times", n)
 		}
@@ -120,7 +120,7 @@ func TestUnrestorableArchiveRaisesMetric(t *testing.T) {
 	withCheckedArchive(t, func(t *testing.T, c *memcluster.Cluster, cl *client.Client, a *checkedArchive) {
 		want := func(when string, value float64) {
 			t.Helper()
-			if got := figureOf(t, c, "archive_unrestorable"); got != value {
+			if got := readMetric(t, c, "archive_unrestorable"); got != value {
 				t.Errorf("%s: the metric is %v, want %v", when, got, value)
 			}
 		}

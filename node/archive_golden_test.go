@@ -44,13 +44,13 @@ func TestRestoreOldArchive(t *testing.T) {
 	var want oldArchive
 	must(t, json.Unmarshal(text, &want))
 
-	c := besideOthers(t, testcluster.Options{Nodes: 3, IgnoreUnrelatedGoroutines: true,
+	c := newParallelCluster(t, testcluster.Options{Nodes: 3, IgnoreUnrelatedGoroutines: true,
 		Configure: func(_ int, c *config.Config) {
 			c.Archive, c.ArchiveKey = filepath.Join(dir, "archive"), filepath.Join(dir, "key")
 		}})
-	c.restored(0, &pb.RestoreBucketRequest{Bucket: "carts", To: "then", AtMs: want.At.UnixMilli()})
+	c.restoreAndWait(0, &pb.RestoreBucketRequest{Bucket: "carts", To: "then", AtMs: want.At.UnixMilli()})
 	c.wantContents(1, "then", want.AtThat)
-	c.restored(1, &pb.RestoreBucketRequest{Bucket: "carts", To: "latest"})
+	c.restoreAndWait(1, &pb.RestoreBucketRequest{Bucket: "carts", To: "latest"})
 	c.wantContents(2, "latest", want.Latest)
 	all, err := c.Admin(0).RestoreCluster(t.Context(), &pb.RestoreClusterRequest{Apply: true})
 	must(t, err)
@@ -58,7 +58,7 @@ func TestRestoreOldArchive(t *testing.T) {
 		t.Errorf("the warnings are %q", w)
 	}
 	c.Eventually("the cluster is restored", func() bool {
-		return len(c.archive(0).GetRestores())+len(c.archive(1).GetRestores())+len(c.archive(2).GetRestores()) == 0
+		return len(c.describeArchive(0).GetRestores())+len(c.describeArchive(1).GetRestores())+len(c.describeArchive(2).GetRestores()) == 0
 	})
 	c.wantContents(0, "carts", want.Latest)
 	if len(want.AtThat) != 40 || len(want.Latest) != 30 {
@@ -85,8 +85,8 @@ func writeOldArchive(t *testing.T, file string) {
 		}
 	}
 	write(0, 20, "old ")
-	c.archiving(true)
-	c.archived(0)
+	c.setArchiving(true)
+	c.waitArchived(0)
 	c.Eventually("all partitions have a base", func() bool {
 		_, err := c.Admin(1).RestoreBucket(t.Context(), &pb.RestoreBucketRequest{Bucket: "carts", To: "later"})
 		return err == nil
@@ -103,7 +103,7 @@ func writeOldArchive(t *testing.T, file string) {
 	}
 	write(20, 25, "bad ")
 	want.Latest = c.contents(0, "carts")
-	c.archived(1)
+	c.waitArchived(1)
 	text, err := json.MarshalIndent(want, "", "  ")
 	must(t, err)
 	out := t.TempDir()

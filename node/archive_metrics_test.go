@@ -30,7 +30,7 @@ func TestArchiveMetrics(t *testing.T) {
 		cl, err := client.Open(t.Context(), c.Addrs(), client.DialWith(c.Dial))
 		must(t, err)
 		defer func() { must(t, cl.Close()) }()
-		figure := func(name string) float64 { return figureOf(t, c, "archive_"+name) }
+		figure := func(name string) float64 { return readMetric(t, c, "archive_"+name) }
 		put := func() {
 			for i := range 20 {
 				_, err := cl.Put(t.Context(), "default", client.NewKey(numbered("k", i), ""), []byte("value"))
@@ -80,8 +80,8 @@ func TestArchiveMetrics(t *testing.T) {
 	})
 }
 
-// figureOf reads a metric from the first node.
-func figureOf(t *testing.T, c *memcluster.Cluster, name string) float64 {
+// readMetric reads a metric from the first node.
+func readMetric(t *testing.T, c *memcluster.Cluster, name string) float64 {
 	t.Helper()
 	transport := &http.Transport{DisableKeepAlives: true}
 	transport.DialContext = func(ctx context.Context, _, addr string) (net.Conn, error) { return c.Dial(ctx, addr) }

@@ -19,7 +19,7 @@ import (
 )
 
 // logLines returns the number of lines in the node's log that contain all parts.
-func (g *withLogins) logLines(parts ...string) (n int) {
+func (g *loginNode) logLines(parts ...string) (n int) {
 lines:
 	for line := range strings.Lines(g.log.String()) {
 		for _, part := range parts {
@@ -33,8 +33,8 @@ lines:
 }
 
 func TestEachRefusedAdministrativeCallIsAudited(t *testing.T) {
-	g := startWithLogins(t)
-	conn := g.conn(g.as(user("app"), time.Hour))
+	g := startLoginNode(t)
+	conn := g.conn(g.tlsConfigFor(user("app"), time.Hour))
 	_, err := pb.NewKVClient(conn).Get(t.Context(), &pb.GetRequest{Key: itemKey("PLANTED")})
 	if status.Code(err) != codes.PermissionDenied || g.logLines("event=refused") != 1 || g.logLines("PLANTED") > 0 {
 		t.Errorf("a refused read must be logged without its key: %v\n%s", err, g.log.String())
@@ -61,7 +61,7 @@ func TestEachRefusedAdministrativeCallIsAudited(t *testing.T) {
 
 // The request is not valid protobuf, so the error shows whether the node tried to decode it.
 func TestLargeAdministrativeRequestsAreAuthorizedFirst(t *testing.T) {
-	g := startWithLogins(t)
+	g := startLoginNode(t)
 	request := &emptypb.Empty{}
 	request.ProtoReflect().SetUnknown(bytes.Repeat([]byte{0xff}, 1<<20))
 	for _, c := range []struct {
@@ -75,7 +75,7 @@ func TestLargeAdministrativeRequestsAreAuthorizedFirst(t *testing.T) {
 		{user("app"), pb.Cluster_Ring_FullMethodName, "too large"},
 		{user("admin"), pb.Cluster_ChangeRights_FullMethodName, "failed to decode"},
 	} {
-		err := g.conn(g.as(c.caller, time.Hour)).Invoke(t.Context(), c.method, request, &emptypb.Empty{})
+		err := g.conn(g.tlsConfigFor(c.caller, time.Hour)).Invoke(t.Context(), c.method, request, &emptypb.Empty{})
 		if err == nil || !strings.Contains(err.Error(), c.want) {
 			t.Errorf("%s by %q: got %v, want %q", c.method, c.caller.Name, err, c.want)
 		}
@@ -88,21 +88,21 @@ func TestLargeAdministrativeRequestsAreAuthorizedFirst(t *testing.T) {
 }
 
 func TestRevokeToken(t *testing.T) {
-	g, ctx := startWithLogins(t), t.Context()
+	g, ctx := startLoginNode(t), t.Context()
 	admin := g.mustOpen(g.admin)
 	create := func(c *client.Client, user string, ttl time.Duration) (client.Token, *client.Client) {
 		token, err := c.CreateToken(ctx, user, ttl)
 		if err != nil {
 			t.Fatal(err)
 		}
-		return token, g.mustOpen(g.anybody, client.WithToken(says(token.Text())))
+		return token, g.mustOpen(g.caOnlyDir, client.WithToken(staticSecret(token.Text())))
 	}
 	g.grant(&pb.Grant{To: "ann", Right: pb.Right_RIGHT_READ, Bucket: "default"})
 	stolen, thief := create(admin, "ann", time.Hour)
 	child, byChild := create(thief, "ann", time.Minute)
 	_, ann := create(admin, "ann", time.Hour)
 	_, bob := create(admin, "bob", time.Hour)
-	stream, err := pb.NewKVClient(g.conn(g.as(identity.Name{}, 0))).Session(
+	stream, err := pb.NewKVClient(g.conn(g.tlsConfigFor(identity.Name{}, 0))).Session(
 		metadata.AppendToOutgoingContext(ctx, "authorization", "Bearer "+stolen.Text()))
 	if err != nil {
 		t.Fatal(err)

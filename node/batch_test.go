@@ -51,7 +51,7 @@ func TestBatchSendsOnePeerRequestPerOwner(t *testing.T) {
 // write. The version replaces all versions that earlier calls wrote.
 func writeToReplicas(t *testing.T, keys []*pb.ItemKey, value string, nodes ...*memcluster.Node) {
 	t.Helper()
-	now, err := nodes[0].Real().Stamp()
+	now, err := nodes[0].Real().NextHLC()
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -129,7 +129,7 @@ func readDigestsRequest(m *pb.ReadDigests) *pb.PeerRequest {
 
 // validWriteBatch returns a WriteBatch that writes "v" to n keys in the default bucket.
 func validWriteBatch(t *testing.T, from *node.Node, prefix string, n int) *pb.WriteBatch {
-	now, err := from.Stamp()
+	now, err := from.NextHLC()
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -22,11 +22,11 @@ import (
 // A restore must not silently bring back a permission whose revocation the archive lacks.
 func TestRevocationThatIsNotArchived(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		w := &proxyWorld{T: t, key: archive.Key{1}, keyFile: filepath.Join(t.TempDir(), "key"), place: memarchive.New()}
+		w := &proxyWorld{T: t, key: archive.Key{1}, keyFile: filepath.Join(t.TempDir(), "key"), archiveBackend: memarchive.New()}
 		must(t, os.WriteFile(w.keyFile, []byte(w.key.Text()), 0o600))
-		_, err := backup.Init(t.Context(), w.place.Store(), w.key, rand.Reader)
+		_, err := backup.Init(t.Context(), w.archiveBackend.Store(), w.key, rand.Reader)
 		must(t, err)
-		cluster, c := w.start("test", 1, func(string) *store.Store { return w.place.Store() })
+		cluster, c := w.start("test", 1, func(string) *store.Store { return w.archiveBackend.Store() })
 		must(t, c.SetArchiving(t.Context(), true))
 		time.Sleep(90 * time.Second) // for the first full backup
 		n := cluster.Nodes[0].Real()
@@ -52,10 +52,10 @@ func TestRevocationThatIsNotArchived(t *testing.T) {
 			if revoke {
 				before, after = after, before
 			}
-			w.place.Fail(denyCopies)
+			w.archiveBackend.Fail(denyCopies)
 			must(t, n.ChangeLocalGrant(grant, revoke))
 			expect(0, before, "never archived")
-			w.place.Fail(nil)
+			w.archiveBackend.Fail(nil)
 			expect(0, after, "")
 		}
 
@@ -67,8 +67,8 @@ func TestRevocationThatIsNotArchived(t *testing.T) {
 		expect(at, fired, "")
 		must(t, n.ChangeLocalGrant(grant, true))
 		expect(at, fired, "valid again for: fired")
-		copies := slices.DeleteFunc(w.place.Names(), func(name string) bool { return !strings.Contains(name, archive.AccessPrefix) })
-		w.place.Change(slices.Max(copies), func(b []byte) []byte { return b[:len(b)/2] })
+		copies := slices.DeleteFunc(w.archiveBackend.Names(), func(name string) bool { return !strings.Contains(name, archive.AccessPrefix) })
+		w.archiveBackend.Change(slices.Max(copies), func(b []byte) []byte { return b[:len(b)/2] })
 		expect(at, fired, "cannot be checked")
 	})
 }
@@ -76,11 +76,11 @@ func TestRevocationThatIsNotArchived(t *testing.T) {
 // No object may reveal users, grants or password hashes to a reader who lacks the archive key.
 func TestArchivedUsersAreEncrypted(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		w := &proxyWorld{T: t, key: archive.Key{1}, keyFile: filepath.Join(t.TempDir(), "key"), place: memarchive.New()}
+		w := &proxyWorld{T: t, key: archive.Key{1}, keyFile: filepath.Join(t.TempDir(), "key"), archiveBackend: memarchive.New()}
 		must(t, os.WriteFile(w.keyFile, []byte(w.key.Text()), 0o600))
-		_, err := backup.Init(t.Context(), w.place.Store(), w.key, rand.Reader)
+		_, err := backup.Init(t.Context(), w.archiveBackend.Store(), w.key, rand.Reader)
 		must(t, err)
-		cluster, c := w.start("test", 1, func(string) *store.Store { return w.place.Store() })
+		cluster, c := w.start("test", 1, func(string) *store.Store { return w.archiveBackend.Store() })
 		n := cluster.Nodes[0].Real()
 		const user, hash = "confidential-user", "c2VjcmV0IHBhc3N3b3JkIGhhc2g"
 		must(t, n.ChangeLocalGrant(&pb.Grant{To: user, Right: pb.Right_RIGHT_ADMIN}, false))
@@ -96,8 +96,8 @@ func TestArchivedUsersAreEncrypted(t *testing.T) {
 		}
 		// An unkeyed fingerprint would confirm a guess of the contents.
 		fingerprint := fmt.Sprintf("%016x", users.Fingerprint())
-		for _, name := range w.place.Names() {
-			w.place.Change(name, func(raw []byte) []byte {
+		for _, name := range w.archiveBackend.Names() {
+			w.archiveBackend.Change(name, func(raw []byte) []byte {
 				for _, secret := range []string{user, hash, fingerprint} {
 					if strings.Contains(name+string(raw), secret) {
 						t.Errorf("%s reveals %q", name, secret)

@@ -24,13 +24,13 @@ func BenchmarkRestore(b *testing.B) {
 	options := archiveAndStop(b, newArchive(b))
 	c := &cluster{testcluster.New(b, options), b} // all nodes were lost
 	b.ResetTimer()
-	before, began := cpu(b), time.Now()
+	before, began := processCPUTime(b), time.Now()
 	for n := range b.N {
-		c.restored(0, &pb.RestoreBucketRequest{Bucket: "carts", To: fmt.Sprint("restored", n)})
+		c.restoreAndWait(0, &pb.RestoreBucketRequest{Bucket: "carts", To: fmt.Sprint("restored", n)})
 	}
 	bytes := float64(b.N) * float64(items*restoreItemSize)
 	b.ReportMetric(bytes/1e6/time.Since(began).Seconds(), "MB/s")
-	b.ReportMetric((cpu(b)-before).Seconds()/(bytes/1e9)/float64(copies), "CPU-s/GB/copy")
+	b.ReportMetric((processCPUTime(b)-before).Seconds()/(bytes/1e9)/float64(copies), "CPU-s/GB/copy")
 }
 
 const restoreItemSize = 1024
@@ -46,8 +46,8 @@ func archiveAndStop(b *testing.B, configure func(int, *config.Config)) testclust
 			c.CacheBytes, c.MemTableBytes, c.ItemCacheBytes = config.Default().CacheBytes, config.Default().MemTableBytes, config.Default().ItemCacheBytes
 		}}
 	c := &cluster{testcluster.New(b, options), b}
-	c.archiving(true)
-	c.archived(0)
+	c.setArchiving(true)
+	c.waitArchived(0)
 	c.createBucket(&pb.Bucket{Name: "carts", N: uint32(copies), Durability: pb.Durability_DURABILITY_MEMORY})
 	rng := rand.New(rand.NewPCG(1, 2))
 	for i := 0; i < items; i += 500 {
@@ -62,15 +62,15 @@ func archiveAndStop(b *testing.B, configure func(int, *config.Config)) testclust
 		_, err := c.KV(0).BatchPut(b.Context(), batch)
 		must(b, err)
 	}
-	c.archived(0)
+	c.waitArchived(0)
 	for i := range *restoreNodes {
 		c.Stop(i)
 	}
 	return options
 }
 
-// cpu returns the CPU time that this process has used.
-func cpu(b *testing.B) time.Duration {
+// processCPUTime returns the CPU time that this process has used.
+func processCPUTime(b *testing.B) time.Duration {
 	var u syscall.Rusage
 	must(b, syscall.Getrusage(syscall.RUSAGE_SELF, &u))
 	return time.Duration(u.Utime.Nano() + u.Stime.Nano())

@@ -31,7 +31,7 @@ func TestArchiveProxyWithOtherArchive(t *testing.T) {
 			return w.link(node)
 		})
 		w.createBuckets()
-		w.set(linkDenied, "n1")
+		w.setFault(linkDenied, "n1")
 		w.write("plain", "k", "v")
 		time.Sleep(15 * time.Second)
 		w.wantProblems("failed to upload", "n1")
@@ -54,9 +54,9 @@ func uploaders(place *memarchive.Backend) int {
 }
 
 // awaitArchiveProblem waits until a node's archiving problem contains text.
-func (s *soloWrites) awaitArchiveProblem(i int, text string) {
-	s.soon("the node reports "+text, func() bool {
-		return slices.ContainsFunc(s.archive(i).GetNodes(), func(n *pb.NodeArchive) bool {
+func (s *singleReplicaWorkload) awaitArchiveProblem(i int, text string) {
+	s.eventuallyWithWrites("the node reports "+text, func() bool {
+		return slices.ContainsFunc(s.describeArchive(i).GetNodes(), func(n *pb.NodeArchive) bool {
 			return n.GetName() == s.Name(i) && strings.Contains(n.GetProblem(), text)
 		})
 	})
@@ -65,7 +65,7 @@ func (s *soloWrites) awaitArchiveProblem(i int, text string) {
 // TestArchiveProxyAfterRestart restarts a node that then cannot open any archive.
 func TestArchiveProxyAfterRestart(t *testing.T) {
 	long.Test(t)
-	restart := func(s *soloWrites, address string) {
+	restart := func(s *singleReplicaWorkload, address string) {
 		s.Configure(0, func(cfg *config.Config) {
 			if cfg.Archive = address; address == "" {
 				cfg.ArchiveKey = ""
@@ -78,9 +78,9 @@ func TestArchiveProxyAfterRestart(t *testing.T) {
 	}
 	t.Run("remembers its archive", func(t *testing.T) {
 		archives := []func(int, *config.Config){newArchive(t), newArchive(t)}
-		s := newSoloWrites(t, 2, func(i int, cfg *config.Config) { archives[i](i, cfg) })
+		s := newSingleReplicaWorkload(t, 2, func(i int, cfg *config.Config) { archives[i](i, cfg) })
 		s.write()
-		s.archived(0)
+		s.waitArchived(0)
 		restart(s, "")
 		s.awaitArchiveProblem(0, "failed to upload")
 		for end := time.Now().Add(5 * time.Second); time.Now().Before(end); { // several retries
@@ -89,9 +89,9 @@ func TestArchiveProxyAfterRestart(t *testing.T) {
 		}
 	})
 	t.Run("follows the majority with a new address", func(t *testing.T) {
-		s := newSoloWrites(t, 3, newArchive(t))
+		s := newSingleReplicaWorkload(t, 3, newArchive(t))
 		restart(s, t.TempDir()) // an unmounted volume
 		s.awaitArchiveProblem(0, "on its behalf")
-		s.archived(0)
+		s.waitArchived(0)
 	})
 }

@@ -20,23 +20,23 @@ import (
 	"github.com/starling-db/starling/test/long"
 )
 
-// soloWrites writes to a bucket with one replica, so that no other node can archive a node's share.
-type soloWrites struct {
+// singleReplicaWorkload writes to a bucket with one replica, so that no other node can archive a node's share.
+type singleReplicaWorkload struct {
 	*cluster
 	test      *testing.T
 	configure func(int, *config.Config)
 	want      map[string][]string
 }
 
-func newSoloWrites(t *testing.T, nodes int, configure func(int, *config.Config)) *soloWrites {
-	c := besideOthers(t, testcluster.Options{Nodes: nodes, Configure: configure})
-	c.archiving(true)
-	c.archived(0)
+func newSingleReplicaWorkload(t *testing.T, nodes int, configure func(int, *config.Config)) *singleReplicaWorkload {
+	c := newParallelCluster(t, testcluster.Options{Nodes: nodes, Configure: configure})
+	c.setArchiving(true)
+	c.waitArchived(0)
 	c.createBucket(&pb.Bucket{Name: "solo", N: 1})
-	return &soloWrites{c, t, configure, map[string][]string{}}
+	return &singleReplicaWorkload{c, t, configure, map[string][]string{}}
 }
 
-func (s *soloWrites) write() {
+func (s *singleReplicaWorkload) write() {
 	for range 30 {
 		k := numbered("k", len(s.want))
 		s.put(0, &pb.PutRequest{Bucket: "solo", Key: key(k, ""), Value: []byte(k)})
@@ -45,13 +45,13 @@ func (s *soloWrites) write() {
 }
 
 // restoreAfterLoss waits for the archive, crashes all nodes and restores into a new cluster.
-func (s *soloWrites) restoreAfterLoss() {
-	s.archived(0)
+func (s *singleReplicaWorkload) restoreAfterLoss() {
+	s.waitArchived(0)
 	for i := range s.Size() {
 		s.Crash(i)
 	}
 	after := newCluster(s.test, testcluster.Options{Nodes: 1, IgnoreUnrelatedGoroutines: true, Configure: s.configure})
-	after.restored(0, &pb.RestoreBucketRequest{Bucket: "solo", To: "solo"})
+	after.restoreAndWait(0, &pb.RestoreBucketRequest{Bucket: "solo", To: "solo"})
 	after.wantContents(0, "solo", s.want)
 	after.Stop(0)
 }
@@ -60,7 +60,7 @@ func (s *soloWrites) restoreAfterLoss() {
 // and the other nodes in turn while they upload for it.
 func TestArchiveProxyUnconfiguredNode(t *testing.T) {
 	long.Test(t)
-	s := newSoloWrites(t, 3, newArchive(t))
+	s := newSingleReplicaWorkload(t, 3, newArchive(t))
 	s.write()
 	s.Configure(2, func(cfg *config.Config) { cfg.Archive, cfg.ArchiveKey = "", "" })
 	for _, i := range []int{2, 2, 1, 0} {
@@ -69,8 +69,8 @@ func TestArchiveProxyUnconfiguredNode(t *testing.T) {
 		s.WaitReady()
 		s.write()
 	}
-	s.soon("the node reports its problem", func() bool {
-		for _, n := range s.archive(0).GetNodes() {
+	s.eventuallyWithWrites("the node reports its problem", func() bool {
+		for _, n := range s.describeArchive(0).GetNodes() {
 			if n.GetName() == s.Name(2) {
 				return strings.Contains(n.GetProblem(), "no archive is configured") && strings.Contains(n.GetProblem(), "on its behalf")
 			}
@@ -86,7 +86,7 @@ func TestArchiveWithFullDisk(t *testing.T) {
 	long.Test(t)
 	const reserve = 64 << 20
 	configure := newArchive(t)
-	s := newSoloWrites(t, 3, func(i int, cfg *config.Config) {
+	s := newSingleReplicaWorkload(t, 3, func(i int, cfg *config.Config) {
 		configure(i, cfg)
 		cfg.DiskReserve = reserve
 	})
@@ -120,7 +120,7 @@ func TestArchiveProxyWithS3(t *testing.T) {
 	must(t, err)
 	_, err = backup.Init(t.Context(), place, archive.Key{1}, rand.Reader)
 	must(t, err)
-	s := newSoloWrites(t, 5, func(i int, cfg *config.Config) {
+	s := newSingleReplicaWorkload(t, 5, func(i int, cfg *config.Config) {
 		cfg.Archive, cfg.ArchiveKey, cfg.ArchiveCredentials = server.Address, keyFile, server.Credentials
 		if cfg.RequestTimeout = 2 * time.Second; i == 4 {
 			cfg.ArchiveCredentials = unlucky
@@ -140,7 +140,7 @@ func TestArchiveProxyWithS3(t *testing.T) {
 			}
 			s.write()
 			start := time.Now()
-			s.archived(0)
+			s.waitArchived(0)
 			lag = max(lag, time.Since(start))
 		}
 		t.Logf("fault %d: writes were archived within %v", fault, lag)

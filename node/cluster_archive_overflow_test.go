@@ -18,12 +18,12 @@ import (
 func TestSpoolOverflowSurvivesRestart(t *testing.T) {
 	long.Test(t)
 	configure, dir := newArchive(t), ""
-	c := besideOthers(t, testcluster.Options{Nodes: 1, Configure: func(i int, cfg *config.Config) {
+	c := newParallelCluster(t, testcluster.Options{Nodes: 1, Configure: func(i int, cfg *config.Config) {
 		configure(i, cfg)
 		cfg.ArchiveSpool, dir = 1<<20, cfg.Archive
 	}})
-	c.archiving(true)
-	c.archived(0)
+	c.setArchiving(true)
+	c.waitArchived(0)
 
 	must(t, os.Rename(dir, dir+".away"))
 	filler := make([]byte, 500_000)
@@ -31,21 +31,21 @@ func TestSpoolOverflowSurvivesRestart(t *testing.T) {
 		_, _ = rand.Read(filler) // it never fails
 		c.put(0, &pb.PutRequest{Key: key(k, ""), Value: filler})
 	}
-	c.soon("the spool overflows", func() bool { return strings.Contains(c.Log(0), "spool is full") })
+	c.eventuallyWithWrites("the spool overflows", func() bool { return strings.Contains(c.Log(0), "spool is full") })
 	during := time.Now()
 	c.Crash(0)
 	must(t, os.Rename(dir+".away", dir))
 	c.Configure(0, func(cfg *config.Config) { cfg.ArchiveSpool = 64 << 20 })
 	c.Start(0)
 	c.WaitReady()
-	c.archived(0)
+	c.waitArchived(0)
 
 	req := &pb.RestoreBucketRequest{Bucket: "default", To: "copy", AtMs: during.UnixMilli()}
 	if _, err := c.Admin(0).RestoreBucket(t.Context(), req); err == nil || !strings.Contains(err.Error(), "spool overflowed") {
 		t.Fatalf("a restore to a time during the overflow returned %v", err)
 	}
 	req.AtMs = 0
-	c.soon("the latest time is restorable", func() bool {
+	c.eventuallyWithWrites("the latest time is restorable", func() bool {
 		_, err := c.Admin(0).RestoreBucket(t.Context(), req)
 		return err == nil
 	})

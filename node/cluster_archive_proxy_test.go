@@ -42,26 +42,26 @@ const (
 	linkDenied
 	linkHangs
 	linkSlow // each upload takes slowUpload
-	// linkCrawls takes longer than maxRPO for each upload.
-	linkCrawls
-	// linkTears leaves one damaged log object in the archive, and then becomes linkDenied.
-	linkTears
+	// linkVerySlow takes longer than maxRPO for each upload.
+	linkVerySlow
+	// linkTornWrite leaves one damaged log object in the archive, and then becomes linkDenied.
+	linkTornWrite
 	// linkDelays hangs like linkHangs, but keeps uploads for deliverLate.
 	linkDelays
 )
 
-var uploadDelays = map[linkFault]time.Duration{linkSlow: slowUpload, linkCrawls: maxRPO + 2*time.Second}
+var uploadDelays = map[linkFault]time.Duration{linkSlow: slowUpload, linkVerySlow: maxRPO + 2*time.Second}
 
 // proxyWorld is a cluster of five nodes in memory, each with its own link to the archive.
 type proxyWorld struct {
 	*testing.T
-	key     archive.Key
-	keyFile string
-	place   *memarchive.Backend
-	cluster *memcluster.Cluster
-	client  *client.Client
-	writes  []proxyWrite
-	damaged bool // restores must skip damaged objects
+	key            archive.Key
+	keyFile        string
+	archiveBackend *memarchive.Backend
+	cluster        *memcluster.Cluster
+	client         *client.Client
+	writes         []proxyWrite
+	damaged        bool // restores must skip damaged objects
 
 	mu       sync.Mutex
 	faults   map[string]linkFault // by node name
@@ -85,11 +85,11 @@ func newProxyWorld(t *testing.T) *proxyWorld {
 // newProxyArchive returns a proxyWorld that has an archive but no cluster yet.
 func newProxyArchive(t *testing.T) *proxyWorld {
 	w := &proxyWorld{
-		T: t, key: archive.Key{1}, keyFile: filepath.Join(t.TempDir(), "key"), place: memarchive.New(),
+		T: t, key: archive.Key{1}, keyFile: filepath.Join(t.TempDir(), "key"), archiveBackend: memarchive.New(),
 		faults: map[string]linkFault{}, attempts: map[string]int{}, writers: map[string]string{}, late: map[string][]byte{},
 	}
 	must(t, os.WriteFile(w.keyFile, []byte(w.key.Text()), 0o600))
-	_, err := backup.Init(t.Context(), w.place.Store(), w.key, rand.Reader)
+	_, err := backup.Init(t.Context(), w.archiveBackend.Store(), w.key, rand.Reader)
 	must(t, err)
 	return w
 }
@@ -113,7 +113,7 @@ func (w *proxyWorld) start(name string, nodes int, open func(string) *store.Stor
 	return c, cl
 }
 
-func (w *proxyWorld) set(fault linkFault, nodes ...string) {
+func (w *proxyWorld) setFault(fault linkFault, nodes ...string) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	for _, name := range nodes {
@@ -129,7 +129,7 @@ func (w *proxyWorld) fault(node string) linkFault {
 
 // link returns the archive as one node sees it.
 func (w *proxyWorld) link(node string) *store.Store {
-	direct := w.place.Store()
+	direct := w.archiveBackend.Store()
 	pass := func(ctx context.Context) error {
 		switch w.fault(node) {
 		case linkDenied:
@@ -149,9 +149,9 @@ func (w *proxyWorld) link(node string) *store.Store {
 		if w.attempts[name]++; w.faults[node] == linkDelays {
 			w.late[name] = b
 		}
-		if w.faults[node] == linkTears && strings.Contains(name, "/log/") {
+		if w.faults[node] == linkTornWrite && strings.Contains(name, "/log/") {
 			w.faults[node] = linkDenied
-			w.place.Change(name, func([]byte) []byte { return b[:20] })
+			w.archiveBackend.Change(name, func([]byte) []byte { return b[:20] })
 		}
 		w.mu.Unlock()
 		if delay, ok := uploadDelays[w.fault(node)]; ok {
@@ -191,7 +191,7 @@ func (w *proxyWorld) deliverLate() {
 		w.Fatal("no upload was delayed")
 	}
 	for name, b := range w.late {
-		w.place.Change(name, func([]byte) []byte { return b })
+		w.archiveBackend.Change(name, func([]byte) []byte { return b })
 	}
 }
 
@@ -231,9 +231,9 @@ func (w *proxyWorld) write(bucket, key, value string) {
 	w.writes = append(w.writes, proxyWrite{bucket, key, value, time.Now()})
 }
 
-// work writes to all buckets once a second, and returns the greatest age of the latest restorable
+// runWorkload writes to all buckets once a second, and returns the greatest age of the latest restorable
 // time, which it reads from the archive.
-func (w *proxyWorld) work(seconds int) (rpo time.Duration) {
+func (w *proxyWorld) runWorkload(seconds int) (rpo time.Duration) {
 	for range seconds {
 		time.Sleep(time.Until(time.Now().Truncate(time.Second).Add(1300 * time.Millisecond)))
 		for _, b := range proxyBuckets {
@@ -245,9 +245,9 @@ func (w *proxyWorld) work(seconds int) (rpo time.Duration) {
 				w.write(old.bucket, old.key, "")
 			}
 		}
-		folders, err := archived.ListClusterFolders(w.Context(), w.place.Store())
+		folders, err := archived.ListClusterFolders(w.Context(), w.archiveBackend.Store())
 		must(w, err)
-		h, err := archived.Read(w.Context(), w.place.Store().Sub(folders[0]), w.key)
+		h, err := archived.Read(w.Context(), w.archiveBackend.Store().Sub(folders[0]), w.key)
 		must(w, err)
 		rpo = max(rpo, time.Since(h.Frontier.Next().Time()))
 	}
@@ -256,7 +256,7 @@ func (w *proxyWorld) work(seconds int) (rpo time.Duration) {
 
 func (w *proxyWorld) workWithinRPO(seconds int) {
 	w.Helper()
-	rpo := w.work(seconds)
+	rpo := w.runWorkload(seconds)
 	if w.Logf("RPO %v", rpo); rpo > maxRPO {
 		w.Errorf("the archive was %v behind, want at most %v", rpo, maxRPO)
 	}
@@ -278,7 +278,7 @@ func (w *proxyWorld) wantProblems(text string, nodes ...string) {
 // the acknowledged writes.
 func (w *proxyWorld) restoreAfterLoss() {
 	w.Helper()
-	lost, place := time.Now(), w.place.Clone()
+	lost, place := time.Now(), w.archiveBackend.Clone()
 	for _, n := range w.cluster.Nodes {
 		n.Stop()
 	}
@@ -341,7 +341,7 @@ func TestArchiveProxyTotalLoss(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				w := newProxyWorld(t)
 				failing := w.nodes()[:test.nodes]
-				w.set(test.fault, failing...)
+				w.setFault(test.fault, failing...)
 				w.createBuckets()
 				w.workWithinRPO(22)
 				w.wantProblems(test.problem, failing...)
@@ -357,19 +357,19 @@ func TestArchiveProxyLateUploads(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := newProxyWorld(t)
 		w.createBuckets()
-		w.work(3)
+		w.runWorkload(3)
 		nodes := w.nodes()
-		w.set(linkDenied, nodes...)
-		w.set(linkDelays, nodes[0])
-		w.work(70) // longer than the deadline of an upload
-		w.set(linkWorks, nodes[1:]...)
-		w.work(15)
+		w.setFault(linkDenied, nodes...)
+		w.setFault(linkDelays, nodes[0])
+		w.runWorkload(70) // longer than the deadline of an upload
+		w.setFault(linkWorks, nodes[1:]...)
+		w.runWorkload(15)
 		w.workWithinRPO(15)
-		w.set(linkHangs, nodes[0])
-		w.work(6) // until a proxy has overtaken the last delayed upload
-		before := w.place.Names()
+		w.setFault(linkHangs, nodes[0])
+		w.runWorkload(6) // until a proxy has overtaken the last delayed upload
+		before := w.archiveBackend.Names()
 		w.deliverLate()
-		for _, name := range w.place.Names() {
+		for _, name := range w.archiveBackend.Names() {
 			if strings.Contains(name, "/log/") && !slices.Contains(before, name) {
 				t.Errorf("the abandoned upload %s was retried under another name", name)
 			}
@@ -383,19 +383,19 @@ func TestArchiveProxyFailover(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := newProxyWorld(t)
 		w.createBuckets()
-		w.set(linkHangs, "n1")
+		w.setFault(linkHangs, "n1")
 		w.workWithinRPO(8)
 		a, err := w.client.DescribeArchive(t.Context())
 		must(t, err)
 		problem := a.Nodes[slices.IndexFunc(a.Nodes, func(n client.ArchivingNode) bool { return n.Name == "n1" })].Problem
 		_, proxy, _ := strings.Cut(problem, "(node ")
-		w.set(linkHangs, proxy[:2])
+		w.setFault(linkHangs, proxy[:2])
 		w.workWithinRPO(15)
 		w.wantProblems("on its behalf", "n1", proxy[:2])
-		w.set(linkWorks, "n1", proxy[:2])
+		w.setFault(linkWorks, "n1", proxy[:2])
 		time.Sleep(25 * time.Second) // an idle cluster recovers too
 		w.wantProblems("")
-		w.work(4)
+		w.runWorkload(4)
 		w.restoreAfterLoss()
 	})
 }
@@ -407,7 +407,7 @@ func TestArchiveProxyBulkObjects(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := newProxyWorld(t)
 		w.createBuckets()
-		w.set(linkDenied, "n1", "n2", "n3", "n4")
+		w.setFault(linkDenied, "n1", "n2", "n3", "n4")
 		for i := range 64 {
 			value := make([]byte, 512<<10)
 			_, _ = rand.Read(value) // never fails
@@ -415,7 +415,7 @@ func TestArchiveProxyBulkObjects(t *testing.T) {
 		}
 		time.Sleep(11 * time.Minute)
 		bases, packs := map[[16]byte]bool{}, map[[16]byte]bool{}
-		for _, full := range w.place.Names() {
+		for _, full := range w.archiveBackend.Names() {
 			_, name, _ := strings.Cut(full, "/")
 			if n, ok := archive.ParseName(name); ok && n.Kind == archive.KindFullBackup {
 				bases[n.Node] = true
@@ -426,7 +426,7 @@ func TestArchiveProxyBulkObjects(t *testing.T) {
 		if len(bases) != 5 || len(packs) != 5 {
 			t.Errorf("%d nodes have full backups and %d have packs, want 5 and 5", len(bases), len(packs))
 		}
-		w.work(6)
+		w.runWorkload(6)
 		w.restoreAfterLoss()
 	})
 }
@@ -440,12 +440,12 @@ func TestArchiveProxyAddsNoLoad(t *testing.T) {
 		w.createBuckets()
 		nodes := w.nodes()
 		measure := func(fault linkFault) (requests, objects int) {
-			w.set(fault, nodes...)
-			w.work(15)
+			w.setFault(fault, nodes...)
+			w.runWorkload(15)
 			w.mu.Lock()
 			clear(w.attempts)
 			w.mu.Unlock()
-			w.work(30)
+			w.runWorkload(30)
 			w.mu.Lock()
 			defer w.mu.Unlock()
 			for name, n := range w.attempts {
@@ -459,16 +459,16 @@ func TestArchiveProxyAddsNoLoad(t *testing.T) {
 			t.Errorf("a slow archive got %d requests for %d objects", requests, objects)
 		}
 		w.wantProblems("")
-		w.set(linkDenied, nodes[0])
-		if rpo := w.work(20); rpo > maxRPO+slowUpload {
+		w.setFault(linkDenied, nodes[0])
+		if rpo := w.runWorkload(20); rpo > maxRPO+slowUpload {
 			t.Errorf("a slow archive was %v behind", rpo)
 		}
 		if requests, _ := measure(linkDenied); requests > 5*4 { // each node retries every 10 s
 			t.Errorf("an unavailable archive got %d requests in 30 s", requests)
 		}
 		w.wantProblems("failed to upload", nodes...)
-		w.set(linkWorks, nodes[1:]...)
-		w.work(25)
+		w.setFault(linkWorks, nodes[1:]...)
+		w.runWorkload(25)
 		w.wantProblems("on its behalf", nodes[0])
 		w.restoreAfterLoss()
 	})
@@ -482,10 +482,10 @@ func TestArchiveProxySlowLink(t *testing.T) {
 		w := newProxyWorld(t)
 		w.createBuckets()
 		nodes := w.nodes()
-		w.set(linkCrawls, nodes...)
-		w.work(30)
-		w.set(linkWorks, nodes[1:]...)
-		w.work(55)
+		w.setFault(linkVerySlow, nodes...)
+		w.runWorkload(30)
+		w.setFault(linkWorks, nodes[1:]...)
+		w.runWorkload(55)
 		w.workWithinRPO(30)
 		w.wantProblems("on its behalf", nodes[0])
 		w.restoreAfterLoss()
@@ -500,18 +500,18 @@ func TestArchiveSlowStoreGetsMetadata(t *testing.T) {
 		w := newProxyWorld(t)
 		w.createBuckets()
 		nodes := w.nodes()
-		w.set(linkDenied, nodes...)
-		w.work(5)
-		w.set(linkSlow, nodes...)
-		w.work(20)
+		w.setFault(linkDenied, nodes...)
+		w.runWorkload(5)
+		w.setFault(linkSlow, nodes...)
+		w.runWorkload(20)
 		w.wantProblems("")
 		documents := func() int {
-			return len(slices.DeleteFunc(w.place.Names(), func(name string) bool { return !strings.Contains(name, archive.MetadataPrefix) }))
+			return len(slices.DeleteFunc(w.archiveBackend.Names(), func(name string) bool { return !strings.Contains(name, archive.MetadataPrefix) }))
 		}
 		before := documents()
 		_, _, err := w.client.CreateBucket(t.Context(), client.Bucket{Name: "late"})
 		must(t, err)
-		if w.work(10); documents() == before {
+		if w.runWorkload(10); documents() == before {
 			t.Error("the new bucket's metadata is not in the archive")
 		}
 	})
@@ -523,9 +523,9 @@ func TestArchiveProxyNameTaken(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := newProxyWorld(t)
 		w.createBuckets()
-		w.work(3)
-		w.set(linkTears, "n1")
-		w.work(15)
+		w.runWorkload(3)
+		w.setFault(linkTornWrite, "n1")
+		w.runWorkload(15)
 		w.wantProblems("on its behalf", "n1")
 		a, err := w.client.DescribeArchive(t.Context())
 		if must(t, err); time.Since(a.Until) > maxRPO {

@@ -24,12 +24,12 @@ import (
 // its writes. A restore and verify must both notice if the previous process's log is lost.
 func TestLostLogBeforeADiskRollback(t *testing.T) {
 	long.Test(t)
-	configure := patient(newArchive(t))
+	configure := withLongRequestTimeout(newArchive(t))
 	var cfg config.Config
 	configure(0, &cfg)
-	c := besideOthers(t, testcluster.Options{Nodes: 3, Configure: configure})
-	c.archiving(true)
-	c.archived(0)
+	c := newParallelCluster(t, testcluster.Options{Nodes: 3, Configure: configure})
+	c.setArchiving(true)
+	c.waitArchived(0)
 	c.createBucket(&pb.Bucket{Name: "b"})
 	c.Stop(1)
 	putBack := c.SnapshotDisk(1)
@@ -39,12 +39,12 @@ func TestLostLogBeforeADiskRollback(t *testing.T) {
 		return folders
 	}
 	earlier := processes()
-	c.bring(1)
-	c.archived(0) // the first segments after a restart contain the writes of all nodes
+	c.startAndWaitReady(1)
+	c.waitArchived(0) // the first segments after a restart contain the writes of all nodes
 	nextSecond()
 	c.put(1, &pb.PutRequest{Bucket: "b", Key: key("k", ""), Value: []byte("v")})
-	c.archived(0)
-	c.archived(0)
+	c.waitArchived(0)
+	c.waitArchived(0)
 	c.Stop(1)
 	lost := slices.DeleteFunc(processes(), func(folder string) bool { return slices.Contains(earlier, folder) })
 	if len(lost) != 1 {
@@ -52,9 +52,9 @@ func TestLostLogBeforeADiskRollback(t *testing.T) {
 	}
 	at := time.Now()
 	putBack()
-	c.bring(1)
-	c.archived(0)
-	c.archived(0)
+	c.startAndWaitReady(1)
+	c.waitArchived(0)
+	c.waitArchived(0)
 
 	text, err := os.ReadFile(cfg.ArchiveKey)
 	must(t, err)

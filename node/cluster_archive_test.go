@@ -38,9 +38,9 @@ func newArchive(t testing.TB) func(int, *config.Config) {
 	}
 }
 
-// patient extends the request timeout, because on a busy machine 2 s is too short for large values.
+// withLongRequestTimeout extends the request timeout, because on a busy machine 2 s is too short for large values.
 // It suits tests that do not wait for a full backup.
-func patient(configure func(int, *config.Config)) func(int, *config.Config) {
+func withLongRequestTimeout(configure func(int, *config.Config)) func(int, *config.Config) {
 	return func(i int, c *config.Config) {
 		configure(i, c)
 		c.RequestTimeout = callTimeout
@@ -54,13 +54,13 @@ func must(t testing.TB, err error) {
 	}
 }
 
-func (c *cluster) archiving(on bool) {
+func (c *cluster) setArchiving(on bool) {
 	c.t.Helper()
 	_, err := c.Admin(0).SetArchiving(c.t.Context(), &pb.SetArchivingRequest{On: on})
 	must(c.t, err)
 }
 
-func (c *cluster) archive(at int) *pb.DescribeArchiveResponse {
+func (c *cluster) describeArchive(at int) *pb.DescribeArchiveResponse {
 	c.t.Helper()
 	ctx, cancel := context.WithTimeout(context.Background(), callTimeout)
 	defer cancel()
@@ -69,18 +69,18 @@ func (c *cluster) archive(at int) *pb.DescribeArchiveResponse {
 	return resp
 }
 
-// archived waits until the archive covers all writes made before the call. It returns the time of
+// waitArchived waits until the archive covers all writes made before the call. It returns the time of
 // the call, truncated to a second.
-func (c *cluster) archived(at int) time.Time {
+func (c *cluster) waitArchived(at int) time.Time {
 	c.t.Helper()
 	now := time.Now()
-	c.soon("the archive has everything", func() bool { return c.archive(at).GetUntilMs() > now.UnixMilli() })
+	c.eventuallyWithWrites("the archive has everything", func() bool { return c.describeArchive(at).GetUntilMs() > now.UnixMilli() })
 	return now.Truncate(time.Second)
 }
 
-// soon is like Eventually, for conditions that depend on the archive. Idle nodes advance the
+// eventuallyWithWrites is like Eventually, for conditions that depend on the archive. Idle nodes advance the
 // archive only once a minute, so it writes items that expire immediately while it waits.
-func (c *cluster) soon(what string, done func() bool) {
+func (c *cluster) eventuallyWithWrites(what string, done func() bool) {
 	c.t.Helper()
 	var wrote time.Time
 	c.Eventually(what, func() bool {
@@ -95,8 +95,8 @@ func (c *cluster) soon(what string, done func() bool) {
 	})
 }
 
-// restored runs a bucket restore and waits until the bucket is usable on all running nodes.
-func (c *cluster) restored(at int, req *pb.RestoreBucketRequest) *pb.RestoreBucketResponse {
+// restoreAndWait runs a bucket restore and waits until the bucket is usable on all running nodes.
+func (c *cluster) restoreAndWait(at int, req *pb.RestoreBucketRequest) *pb.RestoreBucketResponse {
 	c.t.Helper()
 	req.Apply = true
 	var resp *pb.RestoreBucketResponse
@@ -148,12 +148,12 @@ func (c *cluster) wantContents(at int, bucket string, want map[string][]string) 
 	}
 }
 
-// TestRestoreToASecond checks point-in-time restore: items that a bad deploy deleted or overwrote
+// TestPointInTimeRestore checks point-in-time restore: items that a bad deploy deleted or overwrote
 // are restored into a new bucket with their earlier values.
-func TestRestoreToASecond(t *testing.T) {
-	c := besideOthers(t, testcluster.Options{Configure: newArchive(t)})
-	c.archiving(true)
-	c.archived(0) // the first archived second cannot be restored exactly
+func TestPointInTimeRestore(t *testing.T) {
+	c := newParallelCluster(t, testcluster.Options{Configure: newArchive(t)})
+	c.setArchiving(true)
+	c.waitArchived(0) // the first archived second cannot be restored exactly
 	c.createBucket(&pb.Bucket{Name: "carts"})
 	want := map[string][]string{}
 	contexts := map[string][]byte{}
@@ -178,8 +178,8 @@ func TestRestoreToASecond(t *testing.T) {
 		}
 	}
 	now := c.contents(1, "carts")
-	c.archived(2)
-	resp := c.restored(3, &pb.RestoreBucketRequest{Bucket: "carts", AtMs: at.UnixMilli(), To: "carts-noon"})
+	c.waitArchived(2)
+	resp := c.restoreAndWait(3, &pb.RestoreBucketRequest{Bucket: "carts", AtMs: at.UnixMilli(), To: "carts-noon"})
 	if resp.GetAtMs() != at.UnixMilli() || resp.GetExactMs() != 0 {
 		t.Errorf("restored %v", resp)
 	}
@@ -192,9 +192,9 @@ func TestRestoreToASecond(t *testing.T) {
 func TestRestoreIntoAnotherCluster(t *testing.T) {
 	long.Test(t)
 	configure := newArchive(t)
-	before := besideOthers(t, testcluster.Options{Configure: configure})
-	before.archiving(true)
-	before.archived(0)
+	before := newParallelCluster(t, testcluster.Options{Configure: configure})
+	before.setArchiving(true)
+	before.waitArchived(0)
 	before.createBucket(&pb.Bucket{Name: "last", N: 5, Conflict: pb.ConflictPolicy_CONFLICT_POLICY_LWW})
 	want, last := map[string][]string{}, map[string][]string{}
 	for i := range 200 {
@@ -208,7 +208,7 @@ func TestRestoreIntoAnotherCluster(t *testing.T) {
 		_, err := before.Admin(1).RestoreBucket(t.Context(), &pb.RestoreBucketRequest{Bucket: "default", To: "later"})
 		return err == nil
 	})
-	before.archived(1)
+	before.waitArchived(1)
 	for i := range 5 {
 		before.Crash(i)
 	}
@@ -218,9 +218,9 @@ func TestRestoreIntoAnotherCluster(t *testing.T) {
 			configure(i, c)
 			c.Partitions = 16
 		}})
-	after.restored(0, &pb.RestoreBucketRequest{Bucket: "default", To: "default"})
+	after.restoreAndWait(0, &pb.RestoreBucketRequest{Bucket: "default", To: "default"})
 	after.wantContents(1, "default", want)
-	resp := after.restored(1, &pb.RestoreBucketRequest{Bucket: "last", To: "last"})
+	resp := after.restoreAndWait(1, &pb.RestoreBucketRequest{Bucket: "last", To: "last"})
 	if resp.GetBucket().GetN() != 3 || resp.GetCluster() != "test" {
 		t.Errorf("restored as %v", resp)
 	}
@@ -230,13 +230,13 @@ func TestRestoreIntoAnotherCluster(t *testing.T) {
 			t.Errorf("what was to live for an hour has %v left", left)
 		}
 	}
-	some := after.restored(2, &pb.RestoreBucketRequest{Bucket: "last", To: "some", Prefix: []byte("k001")})
+	some := after.restoreAndWait(2, &pb.RestoreBucketRequest{Bucket: "last", To: "some", Prefix: []byte("k001")})
 	if got := after.contents(0, "some"); len(got) != 10 {
 		t.Errorf("%d items begin with k001: %v, %v", len(got), got, some)
 	}
 	after.createBucket(&pb.Bucket{Name: "twice", Conflict: pb.ConflictPolicy_CONFLICT_POLICY_LWW})
-	after.restored(0, &pb.RestoreBucketRequest{Bucket: "last", To: "twice", Prefix: []byte("a typo")})
-	after.restored(0, &pb.RestoreBucketRequest{Bucket: "last", To: "twice"})
+	after.restoreAndWait(0, &pb.RestoreBucketRequest{Bucket: "last", To: "twice", Prefix: []byte("a typo")})
+	after.restoreAndWait(0, &pb.RestoreBucketRequest{Bucket: "last", To: "twice"})
 	after.wantContents(1, "twice", last)
 	_, err := after.Admin(0).RestoreBucket(t.Context(), &pb.RestoreBucketRequest{Bucket: "last", To: "default", Apply: true})
 	wantReason(t, "into one that has items", err, pb.Reason_REASON_BUCKET_EXISTS)
@@ -247,7 +247,7 @@ func TestRestoreIntoAnotherCluster(t *testing.T) {
 }
 
 func TestRestoreRejectsBucketWithUnreachableItems(t *testing.T) {
-	c := besideOthers(t, testcluster.Options{Nodes: 3, Configure: newArchive(t)})
+	c := newParallelCluster(t, testcluster.Options{Nodes: 3, Configure: newArchive(t)})
 	c.createBucket(&pb.Bucket{Name: "live", N: 1})
 	c.put(0, &pb.PutRequest{Bucket: "live", Key: key("k", ""), Value: []byte("v")})
 	owners, others := c.Owners("live", []byte("k"))

@@ -21,9 +21,9 @@ func BenchmarkArchivedPut(b *testing.B) {
 			c.ArchiveInterval = config.Default().ArchiveInterval
 			c.CacheBytes, c.MemTableBytes, c.ItemCacheBytes = config.Default().CacheBytes, config.Default().MemTableBytes, config.Default().ItemCacheBytes
 		}}), b}
-	c.archiving(true)
+	c.setArchiving(true)
 	c.createBucket(&pb.Bucket{Name: "carts", N: 3})
-	c.archived(0) // the first full backup has also finished
+	c.waitArchived(0) // the first full backup has also finished
 	var next atomic.Int64
 	b.SetParallelism(32)
 	b.ResetTimer()
@@ -40,5 +40,5 @@ func BenchmarkArchivedPut(b *testing.B) {
 			}
 		}
 	})
-	c.archived(0)
+	c.waitArchived(0)
 }

@@ -44,9 +44,9 @@ func (f ownerFault) wantHandoff(t *testing.T, c *cluster, node int, keys []*pb.I
 		return hints >= len(keys)
 	})
 	if c.Heal(); f == ownerCrashed {
-		c.bring(node)
+		c.startAndWaitReady(node)
 	}
-	c.drained()
+	c.waitHintsDrained()
 	wantReplicaValues(t, c.Node(node), keys, "v")
 }
 
@@ -59,7 +59,7 @@ func forEachOwnerFault(t *testing.T, nodes int, test func(*testing.T, *cluster, 
 			if fault == ownerPartitioned {
 				long.Test(t) // waits for requests to time out
 			}
-			c := besideOthers(t, testcluster.Options{Nodes: nodes})
+			c := newParallelCluster(t, testcluster.Options{Nodes: nodes})
 			keys := slices.DeleteFunc(numberedKeys("k", 50), func(k *pb.ItemKey) bool {
 				owners, _ := c.Owners("", k.GetPartitionKey())
 				return !slices.Contains(owners, 0) || !slices.Contains(owners, 1)

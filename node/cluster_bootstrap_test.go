@@ -32,7 +32,7 @@ func (c *cluster) clusterIDs() (ids []string) {
 // Nodes that start at different times report that they are waiting for the bootstrap node, and then
 // form a single cluster that survives a crash of all nodes.
 func TestBootstrap(t *testing.T) {
-	c := besideOthers(t, testcluster.Options{Configure: steady, DeferredNodes: []int{0, 3}, NoWait: true})
+	c := newParallelCluster(t, testcluster.Options{Configure: waitForSlowReplicas, DeferredNodes: []int{0, 3}, NoWait: true})
 	for _, i := range []int{1, 2, 4} {
 		c.Eventually(c.Name(i)+" says that it waits", func() bool { return strings.Contains(c.reasonNotReady(i), "waiting for") })
 		_, err := c.tryPut(i, &pb.PutRequest{Key: key("early", ""), Value: []byte("x")})
@@ -66,7 +66,7 @@ func TestBootstrap(t *testing.T) {
 // bootstrap node. It neither joins nor bootstraps a new cluster, and its peers log the reason.
 func TestEmptyDisk(t *testing.T) {
 	long.Test(t)
-	c := besideOthers(t, testcluster.Options{})
+	c := newParallelCluster(t, testcluster.Options{})
 	ids := c.clusterIDs()
 	for _, lost := range []int{0, 3} {
 		c.Stop(lost)
@@ -102,7 +102,7 @@ func TestEmptyDisk(t *testing.T) {
 // writes at W=1 alone. The writes reach their owners later.
 func TestRestartAlone(t *testing.T) {
 	long.Test(t)
-	c := besideOthers(t, testcluster.Options{})
+	c := newParallelCluster(t, testcluster.Options{})
 	ids := c.clusterIDs()
 	c.stopAll()
 	const alone = 2
@@ -125,11 +125,11 @@ func TestRestartAlone(t *testing.T) {
 		_, err := c.tryPut(alone, &pb.PutRequest{Key: k, Value: []byte("more")})
 		wantReason(t, "a write at a quorum, alone", err, pb.Reason_REASON_QUORUM_UNAVAILABLE)
 	}
-	c.bring(0, 1, 3, 4)
+	c.startAndWaitReady(0, 1, 3, 4)
 	if now := c.clusterIDs(); !slices.Equal(now, ids) {
 		t.Errorf("the cluster is %x, was %x", now, ids)
 	}
-	c.drained()
+	c.waitHintsDrained()
 	for n, k := range keys {
 		c.want(n%c.Size(), "", k, "alone")
 	}

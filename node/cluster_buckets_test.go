@@ -14,7 +14,7 @@ import (
 // Buckets can be created, altered, listed and dropped through any node, and a node that was down
 // catches up.
 func TestBuckets(t *testing.T) {
-	c := besideOthers(t, testcluster.Options{Configure: steady})
+	c := newParallelCluster(t, testcluster.Options{Configure: waitForSlowReplicas})
 	ctx, cancel := context.WithTimeout(context.Background(), testcluster.DefaultTimeout)
 	defer cancel()
 	wanted := &pb.Bucket{Name: "birds", N: 5, R: replicas(2), W: all, Conflict: pb.ConflictPolicy_CONFLICT_POLICY_LWW}
@@ -28,7 +28,7 @@ func TestBuckets(t *testing.T) {
 	if err != nil || again.GetCreated() || again.GetBucket().GetId() != first.GetId() {
 		t.Errorf("made again: %v, %v", again, err)
 	}
-	refusedBuckets(ctx, c)
+	checkInvalidBucketRequests(ctx, c)
 
 	c.alterBucket(&pb.AlterBucketRequest{Name: "birds", W: quorum})
 	for i := range c.Size() {
@@ -37,10 +37,10 @@ func TestBuckets(t *testing.T) {
 			return proto.Equal(b.GetW(), quorum) && proto.Equal(b.GetR(), replicas(2)) && b.GetId() == first.GetId()
 		})
 	}
-	dropWhileAway(ctx, c, first)
+	dropBucketWhileNodeDown(ctx, c, first)
 }
 
-func refusedBuckets(ctx context.Context, c *cluster) {
+func checkInvalidBucketRequests(ctx context.Context, c *cluster) {
 	c.t.Helper()
 	_, err := c.Admin(2).CreateBucket(ctx, &pb.CreateBucketRequest{Bucket: &pb.Bucket{Name: "birds", N: 3}})
 	wantReason(c.t, "a bucket of a name that is taken", err, pb.Reason_REASON_BUCKET_EXISTS)
@@ -63,14 +63,14 @@ func refusedBuckets(ctx context.Context, c *cluster) {
 	wantReason(c.t, "a drop of the default bucket", err, pb.Reason_REASON_INVALID_ARGUMENT)
 }
 
-// dropWhileAway drops and recreates the bucket, and creates a second bucket, while one node is
+// dropBucketWhileNodeDown drops and recreates the bucket, and creates a second bucket, while one node is
 // down.
-func dropWhileAway(ctx context.Context, c *cluster, first *pb.Bucket) {
+func dropBucketWhileNodeDown(ctx context.Context, c *cluster, first *pb.Bucket) {
 	c.t.Helper()
 	k := key("swift", "s")
 	c.put(0, &pb.PutRequest{Bucket: "birds", Key: k, Value: []byte("old"), Options: &pb.WriteOptions{W: all}})
 	const away = 4
-	c.lose(away)
+	c.crashAndWaitDead(away)
 	c.put(0, &pb.PutRequest{Bucket: "birds", Key: key("hint", ""), Value: []byte("a hint for the node that is away"), Options: &pb.WriteOptions{W: quorum}})
 	c.Eventually("the bucket is dropped", func() bool { // a timed-out drop may still apply
 		_, err := c.Admin(1).DropBucket(ctx, &pb.DropBucketRequest{Name: "birds"})
@@ -85,23 +85,23 @@ func dropWhileAway(ctx context.Context, c *cluster, first *pb.Bucket) {
 	c.createBucket(&pb.Bucket{Name: "bats", N: 5})
 	c.put(2, &pb.PutRequest{Bucket: "bats", Key: k, Value: []byte("new")})
 
-	c.bring(away)
+	c.startAndWaitReady(away)
 	c.Eventually("the node that was away learns all of it", func() bool {
 		birds, bats := c.bucket(away, "birds"), c.bucket(away, "bats")
 		return bats.GetN() == 5 && birds.GetN() == 3 && birds.GetId() != first.GetId()
 	})
-	c.drained()
+	c.waitHintsDrained()
 	for i := range c.Size() {
 		c.want(i, "birds", k)
 		c.want(i, "bats", k, "new")
 	}
 	for i := range c.Size() { // writes in flight during the drop are removed after their timeout
-		c.Eventually(c.Name(i)+" holds nothing of the bucket that was dropped", func() bool { return holdsNothing(c.Node(i).Store(), first.GetId()) })
+		c.Eventually(c.Name(i)+" holds nothing of the bucket that was dropped", func() bool { return bucketIsEmpty(c.Node(i).Store(), first.GetId()) })
 	}
 	c.stopAll()
 	for i := range c.Size() {
 		s := c.Storage(i)
-		if !holdsNothing(s, first.GetId()) {
+		if !bucketIsEmpty(s, first.GetId()) {
 			c.t.Errorf("the disk of %s still has items of a bucket that was dropped", c.Name(i))
 		}
 		if hints := s.HintStore().Stats(); len(hints) > 0 {
@@ -113,8 +113,8 @@ func dropWhileAway(ctx context.Context, c *cluster, first *pb.Bucket) {
 	}
 }
 
-// holdsNothing reports whether a store has no item of a bucket.
-func holdsNothing(s *storage.Store, bucket uint64) bool {
+// bucketIsEmpty reports whether a store has no item of a bucket.
+func bucketIsEmpty(s *storage.Store, bucket uint64) bool {
 	start, end := storage.TokenRangeBounds(0, 1<<64-1)
 	items, _, err := s.Range(context.Background(), storage.RangeRequest{Bucket: bucket, Start: start, End: end, LimitItems: 10, LimitBytes: 1 << 20})
 	return err == nil && len(items) == 0

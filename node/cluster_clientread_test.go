@@ -15,9 +15,9 @@ import (
 	"github.com/starling-db/starling/ring"
 )
 
-// ownRequest builds the request that a client-coordinated read sends to a node, using that node's
+// localReadRequest builds the request that a client-coordinated read sends to a node, using that node's
 // view of the ring.
-func (c *cluster) ownRequest(at int, bucket string, k *pb.ItemKey) *pb.OwnRequest {
+func (c *cluster) localReadRequest(at int, bucket string, k *pb.ItemKey) *pb.OwnRequest {
 	b, e, id := c.bucket(at, bucket), c.Node(at).Ring(), c.ID(at)
 	column := e.Column(b.GetId(), int(b.GetN()))
 	return &pb.OwnRequest{
@@ -25,8 +25,8 @@ func (c *cluster) ownRequest(at int, bucket string, k *pb.ItemKey) *pb.OwnReques
 	}
 }
 
-// own reads a node's local replica. ok is false if the node tells the client to fall back to Get.
-func (c *cluster) own(at int, req *pb.OwnRequest) (reply *pb.OwnReply, ok bool) {
+// localRead reads a node's local replica. ok is false if the node tells the client to fall back to Get.
+func (c *cluster) localRead(at int, req *pb.OwnRequest) (reply *pb.OwnReply, ok bool) {
 	c.t.Helper()
 	s := c.session(at)
 	defer s.cancel()
@@ -41,13 +41,13 @@ func (c *cluster) own(at int, req *pb.OwnRequest) (reply *pb.OwnReply, ok bool) 
 	return r.GetOwn(), true
 }
 
-// refusesOwn applies change to a copy of req and checks that the node tells the client to fall back
+// wantLocalReadRejected applies change to a copy of req and checks that the node tells the client to fall back
 // to Get.
-func (c *cluster) refusesOwn(at int, req *pb.OwnRequest, what string, change func(*pb.OwnRequest)) {
+func (c *cluster) wantLocalReadRejected(at int, req *pb.OwnRequest, what string, change func(*pb.OwnRequest)) {
 	c.t.Helper()
 	other := proto.CloneOf(req)
 	change(other)
-	if got, ok := c.own(at, other); ok {
+	if got, ok := c.localRead(at, other); ok {
 		c.t.Errorf("%s answers a request %s: %v", c.Name(at), what, got)
 	}
 }
@@ -55,7 +55,7 @@ func (c *cluster) refusesOwn(at int, req *pb.OwnRequest, what string, change fun
 // TestClientCoordinatedReads reads local replicas with requests that match the node's read plan and
 // with requests that do not.
 func TestClientCoordinatedReads(t *testing.T) {
-	c := besideOthers(t, testcluster.Options{ManualMoves: true, Configure: func(i int, cfg *config.Config) { steady(i, cfg); fewPartitions(i, cfg) }})
+	c := newParallelCluster(t, testcluster.Options{ManualMoves: true, Configure: func(i int, cfg *config.Config) { waitForSlowReplicas(i, cfg); fewPartitions(i, cfg) }})
 	e := c.Node(0).Ring()
 	k, other := key("own", "x"), key("own", "never")
 	c.put(0, &pb.PutRequest{Key: k, Value: []byte("v"), Options: &pb.WriteOptions{W: all}})
@@ -63,31 +63,31 @@ func TestClientCoordinatedReads(t *testing.T) {
 	want := c.get(0, &pb.GetRequest{Key: k})
 	var digest []byte
 	for _, at := range owners {
-		req := c.ownRequest(at, "default", k)
-		got, ok := c.own(at, req)
+		req := c.localReadRequest(at, "default", k)
+		got, ok := c.localRead(at, req)
 		if item := got.GetItem(); !ok || !slices.Equal(valuesOf(item.GetVersions()), []string{"v"}) || item.GetAnswered() != 2 ||
 			len(item.GetContext()) != len(want.GetContext()) {
 			t.Fatalf("%s has %v, %v; a get returns %v", c.Name(at), got, ok, want)
 		}
 		req.DigestOnly = true
-		short, ok := c.own(at, req)
+		short, ok := c.localRead(at, req)
 		if !ok || short.GetItem() != nil || !bytes.Equal(short.GetDigest(), got.GetDigest()) || digest != nil && !bytes.Equal(digest, got.GetDigest()) {
 			t.Errorf("%s has the digest %v, %v; its copy comes with %x", c.Name(at), short, ok, got.GetDigest())
 		}
 		digest = got.GetDigest()
 		req.Key = other
-		if none, ok := c.own(at, req); !ok || !bytes.Equal(none.GetDigest(), make([]byte, 16)) {
+		if none, ok := c.localRead(at, req); !ok || !bytes.Equal(none.GetDigest(), make([]byte, 16)) {
 			t.Errorf("%s has %v, %v of what was never written", c.Name(at), none, ok)
 		}
 	}
-	if _, ok := c.own(others[0], c.ownRequest(others[0], "default", k)); ok {
+	if _, ok := c.localRead(others[0], c.localReadRequest(others[0], "default", k)); ok {
 		t.Error("a node answers that is no owner")
 	}
-	refusedPlans(c, owners, c.ownRequest(owners[0], "default", k))
-	ownInAMove(c, e)
+	checkMismatchedReadPlans(c, owners, c.localReadRequest(owners[0], "default", k))
+	checkLocalReadsDuringRebalance(c, e)
 }
 
-func refusedPlans(c *cluster, owners []int, req *pb.OwnRequest) {
+func checkMismatchedReadPlans(c *cluster, owners []int, req *pb.OwnRequest) {
 	c.t.Helper()
 	at, second := owners[0], c.ID(owners[1])
 	for what, change := range map[string]func(*pb.OwnRequest){
@@ -104,72 +104,72 @@ func refusedPlans(c *cluster, owners []int, req *pb.OwnRequest) {
 		"by datacenter":                 func(r *pb.OwnRequest) { r.R = level(pb.Level_LEVEL_LOCAL_QUORUM) },
 		"without a key":                 func(r *pb.OwnRequest) { r.Key = nil },
 	} {
-		c.refusesOwn(at, req, what, change)
+		c.wantLocalReadRejected(at, req, what, change)
 	}
 	c.alterBucket(&pb.AlterBucketRequest{Name: "default", R: all})
-	c.Eventually("the owner knows the bucket's new R", func() bool { _, ok := c.own(at, req); return !ok })
+	c.Eventually("the owner knows the bucket's new R", func() bool { _, ok := c.localRead(at, req); return !ok })
 	c.alterBucket(&pb.AlterBucketRequest{Name: "default", R: quorum})
-	c.Eventually("the owner knows the bucket's old R", func() bool { _, ok := c.own(at, req); return ok })
+	c.Eventually("the owner knows the bucket's old R", func() bool { _, ok := c.localRead(at, req); return ok })
 }
 
-// ownInAMove informs only one of two owners of a rebalance, so that a client that compared the two
+// checkLocalReadsDuringRebalance informs only one of two owners of a rebalance, so that a client that compared the two
 // would use an incomplete set of owners.
-func ownInAMove(c *cluster, stable *ring.Epoch) {
+func checkLocalReadsDuringRebalance(c *cluster, stable *ring.Epoch) {
 	c.t.Helper()
-	joint := c.leaving(4, 1)
-	moving, staying := c.moving(joint, true, 1)[0], c.moving(joint, false, 1)[0]
-	owners, _ := c.sides(joint, c.bucket(0, "default").GetId(), moving)
-	stays, _ := c.sides(joint, c.bucket(0, "default").GetId(), staying)
-	old, before := c.ownRequest(owners[0], "default", moving), c.ownRequest(stays[0], "default", staying)
-	behind := c.ownRequest(owners[1], "default", moving)
-	c.hear(joint, owners[0], stays[0])
+	joint := c.leaveEpoch(4, 1)
+	moving, staying := c.keysByMovement(joint, true, 1)[0], c.keysByMovement(joint, false, 1)[0]
+	owners, _ := c.jointOwners(joint, c.bucket(0, "default").GetId(), moving)
+	stays, _ := c.jointOwners(joint, c.bucket(0, "default").GetId(), staying)
+	old, before := c.localReadRequest(owners[0], "default", moving), c.localReadRequest(stays[0], "default", staying)
+	behind := c.localReadRequest(owners[1], "default", moving)
+	c.deliverEpoch(joint, owners[0], stays[0])
 	if old.GetEpoch() != stable.Number {
 		c.t.Fatalf("the ring is at epoch %d", old.GetEpoch())
 	}
-	c.refusesOwn(owners[0], old, "planned before the move", func(*pb.OwnRequest) {})
-	c.refusesOwn(owners[0], old, "in the move", func(r *pb.OwnRequest) { r.Epoch = joint.Number })
+	c.wantLocalReadRejected(owners[0], old, "planned before the move", func(*pb.OwnRequest) {})
+	c.wantLocalReadRejected(owners[0], old, "in the move", func(r *pb.OwnRequest) { r.Epoch = joint.Number })
 	if c.Node(owners[1]).Ring().Number == stable.Number {
-		c.refusesOwn(owners[1], behind, "whose epoch the node has yet to learn", func(r *pb.OwnRequest) { r.Epoch = joint.Number })
+		c.wantLocalReadRejected(owners[1], behind, "whose epoch the node has yet to learn", func(r *pb.OwnRequest) { r.Epoch = joint.Number })
 	}
-	if _, ok := c.own(stays[0], before); !ok {
+	if _, ok := c.localRead(stays[0], before); !ok {
 		c.t.Error("an owner refuses an item that does not move")
 	}
-	left := c.ownRequest(4, "default", moving)
+	left := c.localReadRequest(4, "default", moving)
 	after, err := joint.Commit()
 	if err != nil {
 		c.t.Fatal(err)
 	}
-	c.hear(after, 4, owners[0])
-	c.refusesOwn(4, left, "for what it does not own any more", func(*pb.OwnRequest) {})
-	c.refusesOwn(4, left, "for what it does not own by the new epoch", func(r *pb.OwnRequest) { r.Epoch = after.Number })
-	c.refusesOwn(owners[0], old, "planned with owners of whom one has left", func(*pb.OwnRequest) {})
+	c.deliverEpoch(after, 4, owners[0])
+	c.wantLocalReadRejected(4, left, "for what it does not own any more", func(*pb.OwnRequest) {})
+	c.wantLocalReadRejected(4, left, "for what it does not own by the new epoch", func(r *pb.OwnRequest) { r.Epoch = after.Number })
+	c.wantLocalReadRejected(owners[0], old, "planned with owners of whom one has left", func(*pb.OwnRequest) {})
 }
 
 // TestClientCoordinatedReadAfterDiskRollback reads from a node that has detected a disk rollback
 // and may lack acknowledged writes.
 func TestClientCoordinatedReadAfterDiskRollback(t *testing.T) {
-	c := besideOthers(t, testcluster.Options{Nodes: 3, ManualMoves: true, Configure: fewPartitions})
+	c := newParallelCluster(t, testcluster.Options{Nodes: 3, ManualMoves: true, Configure: fewPartitions})
 	k := key("own", "")
 	c.put(0, &pb.PutRequest{Key: k, Value: []byte("v"), Options: &pb.WriteOptions{W: all}})
-	req := c.ownRequest(0, "default", k)
-	if _, ok := c.own(0, req); !ok {
+	req := c.localReadRequest(0, "default", k)
+	if _, ok := c.localRead(0, req); !ok {
 		t.Fatal("the node refuses before it is rebuilt")
 	}
 	c.Stop(1)
 	c.Stop(2)
-	c.Node(0).RebuildAll()
-	c.refusesOwn(0, req, "while it rebuilds", func(*pb.OwnRequest) {})
-	c.refusesOwn(0, req, "for the digest while it rebuilds", func(r *pb.OwnRequest) { r.DigestOnly = true })
+	c.Node(0).SimulateDiskRollback()
+	c.wantLocalReadRejected(0, req, "while it rebuilds", func(*pb.OwnRequest) {})
+	c.wantLocalReadRejected(0, req, "for the digest while it rebuilds", func(r *pb.OwnRequest) { r.DigestOnly = true })
 }
 
 // TestClientCoordinatedReadOfLargeItem checks that a large item must be fetched with a separate
 // Get, so that it does not delay other calls on the session.
 func TestClientCoordinatedReadOfLargeItem(t *testing.T) {
-	c := besideOthers(t, testcluster.Options{Nodes: 1})
+	c := newParallelCluster(t, testcluster.Options{Nodes: 1})
 	k := key("large", "")
 	c.put(0, &pb.PutRequest{Key: k, Value: make([]byte, 2<<20)})
 	s := c.session(0)
-	s.send(&pb.SessionRequest{Id: 1, Body: &pb.SessionRequest_Own{Own: c.ownRequest(0, "default", k)}})
+	s.send(&pb.SessionRequest{Id: 1, Body: &pb.SessionRequest_Own{Own: c.localReadRequest(0, "default", k)}})
 	if r := s.want(1, pb.Reason_REASON_VALUE_TOO_LARGE); !strings.Contains(status.FromProto(r.GetError()).Message(), "Get") {
 		t.Error(r)
 	}

@@ -31,7 +31,7 @@ func (c *cluster) reasonNotReady(i int) string {
 // corrected.
 func TestClockSkew(t *testing.T) {
 	long.Test(t)
-	c := besideOthers(t, testcluster.Options{Configure: func(_ int, cfg *config.Config) { cfg.RepairInterval = 200 * time.Millisecond }})
+	c := newParallelCluster(t, testcluster.Options{Configure: func(_ int, cfg *config.Config) { cfg.RepairInterval = 200 * time.Millisecond }})
 	const wrong = 2
 	for _, test := range []struct {
 		name    string
@@ -45,7 +45,7 @@ func TestClockSkew(t *testing.T) {
 		{"an hour behind, at once", -time.Hour, false, false},
 	} {
 		t.Run(test.name, func(t *testing.T) {
-			c := c.in(t)
+			c := c.forSubtest(t)
 			if test.restart {
 				c.Stop(wrong)
 			}
@@ -76,7 +76,7 @@ func TestClockSkew(t *testing.T) {
 					}
 				}
 				k := key(t.Name()+c.Name(i), "dated")
-				if ahead := time.Until(dateOf(c.put(i, &pb.PutRequest{Key: k, Value: []byte("now")}))); ahead > time.Second || ahead < -time.Minute {
+				if ahead := time.Until(writeTime(c.put(i, &pb.PutRequest{Key: k, Value: []byte("now")}))); ahead > time.Second || ahead < -time.Minute {
 					t.Errorf("a write through %s is dated %v ahead", c.Name(i), ahead)
 				}
 			}
@@ -90,7 +90,7 @@ func TestClockSkew(t *testing.T) {
 			}
 			c.WaitReady()
 			resp := c.put(wrong, &pb.PutRequest{Key: key(t.Name(), "after"), Value: []byte("right"), Options: &pb.WriteOptions{W: all}})
-			if ahead := time.Until(dateOf(resp)); ahead > time.Second || ahead < -time.Minute {
+			if ahead := time.Until(writeTime(resp)); ahead > time.Second || ahead < -time.Minute {
 				t.Errorf("a write of the node that was set right is dated %v ahead", ahead)
 			}
 		})
@@ -98,18 +98,18 @@ func TestClockSkew(t *testing.T) {
 }
 
 // Clock skew that exceeds the network latency is detected, even on a high-latency link.
-func TestClockOffFarAway(t *testing.T) {
+func TestClockSkewWithHighLatency(t *testing.T) {
 	long.Test(t)
-	c := besideOthers(t, testcluster.Options{Nodes: 3})
+	c := newParallelCluster(t, testcluster.Options{Nodes: 3})
 	const wrong = 2
-	c.farFromOthers(wrong, 200*time.Millisecond)
+	c.delayAllLinks(wrong, 200*time.Millisecond)
 	c.SetClock(wrong, time.Hour)
-	c.refusesWrites(wrong)
+	c.waitClockSkewDetected(wrong)
 	c.SetClock(wrong, 0)
 	c.WaitReady()
 }
 
-func (c *cluster) farFromOthers(node int, d time.Duration) {
+func (c *cluster) delayAllLinks(node int, d time.Duration) {
 	for i := range c.Size() {
 		if i != node {
 			c.Delay(i, node, d)
@@ -118,9 +118,9 @@ func (c *cluster) farFromOthers(node int, d time.Duration) {
 	}
 }
 
-// refusesWrites waits until a node reports clock skew, and fails the test if the node accepts a
+// waitClockSkewDetected waits until a node reports clock skew, and fails the test if the node accepts a
 // write in the meantime.
-func (c *cluster) refusesWrites(node int) {
+func (c *cluster) waitClockSkewDetected(node int) {
 	c.t.Helper()
 	c.Eventually("the node says that its clock is off", func() bool {
 		if _, err := c.tryPut(node, &pb.PutRequest{Key: key("wrong", ""), Value: []byte("x")}); err == nil {
@@ -130,6 +130,6 @@ func (c *cluster) refusesWrites(node int) {
 	})
 }
 
-func dateOf(resp *pb.PutResponse) time.Time {
+func writeTime(resp *pb.PutResponse) time.Time {
 	return time.UnixMilli(int64(resp.GetDot().GetHlc() >> 16))
 }

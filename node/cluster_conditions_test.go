@@ -16,14 +16,14 @@ import (
 	"github.com/starling-db/starling/storage"
 )
 
-// longCalls gives calls the time that they need on a busy machine.
-var longCalls = client.DefaultCallTimeout(testcluster.DefaultTimeout)
+// longCallTimeout gives calls the time that they need on a busy machine.
+var longCallTimeout = client.DefaultCallTimeout(testcluster.DefaultTimeout)
 
 // A conditional write applies if its condition holds. Otherwise its error reports the current
 // value.
 func TestConditions(t *testing.T) {
-	c := besideOthers(t, testcluster.Options{Nodes: 3})
-	cl, ctx := c.Client(longCalls), t.Context()
+	c := newParallelCluster(t, testcluster.Options{Nodes: 3})
+	cl, ctx := c.Client(longCallTimeout), t.Context()
 	if _, _, err := cl.CreateBucket(ctx, client.Bucket{Name: "accounts", Conflict: client.ConflictLinear}); err != nil {
 		t.Fatal(err)
 	}
@@ -93,9 +93,9 @@ func TestConditions(t *testing.T) {
 
 // Concurrent callers increment one item with Add and another with Update, through all nodes. No
 // update is lost, and a query returns both totals.
-func TestManyChanges(t *testing.T) {
-	c := besideOthers(t, testcluster.Options{Nodes: 3})
-	cl, ctx := c.Client(longCalls), t.Context()
+func TestConcurrentLinearizableUpdates(t *testing.T) {
+	c := newParallelCluster(t, testcluster.Options{Nodes: 3})
+	cl, ctx := c.Client(longCallTimeout), t.Context()
 	if _, _, err := cl.CreateBucket(ctx, client.Bucket{Name: "counts", Conflict: client.ConflictLinear}); err != nil {
 		t.Fatal(err)
 	}
@@ -111,7 +111,7 @@ func TestManyChanges(t *testing.T) {
 					return
 				}
 				answers <- added
-				if err := increase(ctx, cl, client.NewKey("n", "updated")); err != nil {
+				if err := incrementWithUpdate(ctx, cl, client.NewKey("n", "updated")); err != nil {
 					t.Error(err)
 				}
 			}
@@ -151,8 +151,8 @@ func TestManyChanges(t *testing.T) {
 	}
 }
 
-// increase increments an item with a read-modify-write.
-func increase(ctx context.Context, cl *client.Client, key client.Key) error {
+// incrementWithUpdate increments an item with a read-modify-write.
+func incrementWithUpdate(ctx context.Context, cl *client.Client, key client.Key) error {
 	_, err := cl.Update(ctx, "counts", key, func(current *client.Result) ([]byte, error) {
 		value, err := current.Value()
 		if errors.Is(err, client.ErrNotFound) {
@@ -169,12 +169,12 @@ func increase(ctx context.Context, cl *client.Client, key client.Key) error {
 
 // An Update of an absent item retries instead of overwriting a concurrent first write.
 func TestUpdateOfAbsentItem(t *testing.T) {
-	c := besideOthers(t, testcluster.Options{Nodes: 3})
-	cl, ctx := c.Client(longCalls), t.Context()
+	c := newParallelCluster(t, testcluster.Options{Nodes: 3})
+	cl, ctx := c.Client(longCallTimeout), t.Context()
 	if _, _, err := cl.CreateBucket(ctx, client.Bucket{Name: "counts", Conflict: client.ConflictLinear}); err != nil {
 		t.Fatal(err)
 	}
-	c.untilCompared(cl, "counts", client.NewKey("k", ""))
+	c.waitClientCoordinatedRead(cl, "counts", client.NewKey("k", ""))
 	for i := range 10 {
 		key, calls := client.NewKey("n", strconv.Itoa(i)), 0
 		_, err := cl.Update(ctx, "counts", key, func(current *client.Result) ([]byte, error) {
@@ -194,8 +194,8 @@ func TestUpdateOfAbsentItem(t *testing.T) {
 	}
 }
 
-// untilCompared reads an item until the client uses a client-coordinated read.
-func (c *cluster) untilCompared(cl *client.Client, bucket string, key client.Key) {
+// waitClientCoordinatedRead reads an item until the client uses a client-coordinated read.
+func (c *cluster) waitClientCoordinatedRead(cl *client.Client, bucket string, key client.Key) {
 	c.t.Helper()
 	c.Eventually("the client asks owners itself", func() bool {
 		_, err := cl.Get(c.t.Context(), bucket, key)
@@ -206,8 +206,8 @@ func (c *cluster) untilCompared(cl *client.Client, bucket string, key client.Key
 
 // A linearizable bucket always rejects unsupported consistency levels, even when the client could
 // coordinate the read.
-func TestLevelsOfALinearBucket(t *testing.T) {
-	c := besideOthers(t, testcluster.Options{Nodes: 3})
+func TestLinearizableBucketRejectsUnsupportedLevels(t *testing.T) {
+	c := newParallelCluster(t, testcluster.Options{Nodes: 3})
 	cl, ctx, key := c.Client(), t.Context(), client.NewKey("k", "")
 	if _, _, err := cl.CreateBucket(ctx, client.Bucket{Name: "line", Conflict: client.ConflictLinear}); err != nil {
 		t.Fatal(err)
@@ -215,7 +215,7 @@ func TestLevelsOfALinearBucket(t *testing.T) {
 	if _, err := cl.Put(ctx, "line", key, nil); err != nil {
 		t.Fatal(err)
 	}
-	c.untilCompared(cl, "line", key)
+	c.waitClientCoordinatedRead(cl, "line", key)
 	for range 10 {
 		if _, err := cl.Get(ctx, "line", key, client.R(client.All)); !errors.Is(err, client.ErrInvalidArgument) {
 			t.Errorf("a read of all replicas: %v", err)
@@ -226,13 +226,13 @@ func TestLevelsOfALinearBucket(t *testing.T) {
 // Once a value in a linearizable bucket is reported as expired, a node with a slower clock must not
 // return it, even in a read from a single owner.
 func TestExpiredWithOneReplica(t *testing.T) {
-	c := besideOthers(t, testcluster.Options{Nodes: 3})
-	cl, ctx := c.Client(longCalls), t.Context()
+	c := newParallelCluster(t, testcluster.Options{Nodes: 3})
+	cl, ctx := c.Client(longCallTimeout), t.Context()
 	made, _, err := cl.CreateBucket(ctx, client.Bucket{Name: "brief", Conflict: client.ConflictLinear, N: 1})
 	if err != nil {
 		t.Fatal(err)
 	}
-	c.untilCompared(cl, "brief", client.NewKey("k", ""))
+	c.waitClientCoordinatedRead(cl, "brief", client.NewKey("k", ""))
 	for i := range 10 {
 		k := strconv.Itoa(i)
 		written, err := cl.Put(ctx, "brief", client.NewKey(k, ""), []byte("x"), client.TTL(time.Millisecond))

@@ -11,8 +11,8 @@ import (
 	"github.com/starling-db/starling/ring"
 )
 
-// reweighted returns the joint epoch of a rebalance that doubles one member's weight.
-func (c *cluster) reweighted(from *ring.Epoch, heavy int) *ring.Epoch {
+// reweightEpoch returns the joint epoch of a rebalance that doubles one member's weight.
+func (c *cluster) reweightEpoch(from *ring.Epoch, heavy int) *ring.Epoch {
 	c.t.Helper()
 	in := ring.PlanInput{Partitions: from.Base.Partitions(), Replicas: 3, Version: from.Base.Version() + 1, Previous: from.Base}
 	for _, m := range from.Base.Members() {
@@ -39,8 +39,8 @@ func (c *cluster) propose(at int, e *ring.Epoch) error {
 	return err
 }
 
-// holds waits until e is a node's latest epoch.
-func (c *cluster) holds(at int, e *ring.Epoch) {
+// waitForEpoch waits until e is a node's latest epoch.
+func (c *cluster) waitForEpoch(at int, e *ring.Epoch) {
 	c.t.Helper()
 	want := ring.AppendEpoch(nil, e)
 	c.Eventually(c.Name(at)+" knows the epoch", func() bool {
@@ -51,12 +51,12 @@ func (c *cluster) holds(at int, e *ring.Epoch) {
 // Two proposers race to start a rebalance while one node is down, and the rebalance is then
 // aborted. All nodes learn the outcome, which survives a full restart. Without a majority no
 // rebalance starts.
-func TestEpochsAreDecided(t *testing.T) {
-	c := besideOthers(t, testcluster.Options{Nodes: 4, ManualMoves: true})
+func TestEpochConsensus(t *testing.T) {
+	c := newParallelCluster(t, testcluster.Options{Nodes: 4, ManualMoves: true})
 	first := c.Node(0).Epoch()
 	c.Stop(3)
 	c.WaitReady()
-	mine, theirs := c.reweighted(first, 0), c.reweighted(first, 1)
+	mine, theirs := c.reweightEpoch(first, 0), c.reweightEpoch(first, 1)
 	errs := make(chan error, 1)
 	go func() { errs <- c.propose(1, theirs) }()
 	won, lost := mine, c.propose(0, mine)
@@ -72,13 +72,13 @@ func TestEpochsAreDecided(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	c.holds(2, won)
+	c.waitForEpoch(2, won)
 	if err := c.propose(2, aborted); err != nil {
 		t.Fatalf("abort: %v", err)
 	}
 	c.Start(3)
 	for i := range 4 {
-		c.holds(i, aborted)
+		c.waitForEpoch(i, aborted)
 	}
 	c.stopAll()
 	for i := range 4 {
@@ -86,12 +86,12 @@ func TestEpochsAreDecided(t *testing.T) {
 	}
 	c.WaitReady()
 	for i := range 4 {
-		c.holds(i, aborted)
+		c.waitForEpoch(i, aborted)
 	}
 	c.Stop(2)
 	c.Stop(3)
 	c.WaitReady()
-	again := c.reweighted(aborted, 0)
+	again := c.reweightEpoch(aborted, 0)
 	c.Eventually("a proposal without a majority is refused", func() bool {
 		var m *consensus.NoMajorityError
 		return errors.As(c.propose(0, again), &m) && m.Required == 3

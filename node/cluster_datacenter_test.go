@@ -15,7 +15,7 @@ import (
 // local consistency levels, explain failures at other levels, and converge after healing.
 func TestPartitionedDatacenters(t *testing.T) {
 	long.Test(t)
-	c := besideOthers(t, testcluster.Options{Nodes: 6, Configure: func(i int, c *config.Config) {
+	c := newParallelCluster(t, testcluster.Options{Nodes: 6, Configure: func(i int, c *config.Config) {
 		c.Zone = []string{"eu/1", "us/1", "eu/2", "us/2", "eu/3", "us/3"}[i]
 	}})
 	const eu, us = 0, 1 // even nodes are in eu, odd nodes in us

@@ -20,7 +20,7 @@ import (
 func TestDiagnosticsDuringJoin(t *testing.T) {
 	long.Test(t)
 	const joiner, partitions = 3, 64
-	c := besideOthers(t, testcluster.Options{Nodes: 3, SpareNodes: 1, Configure: func(i int, cfg *config.Config) {
+	c := newParallelCluster(t, testcluster.Options{Nodes: 3, SpareNodes: 1, Configure: func(i int, cfg *config.Config) {
 		if cfg.Partitions, cfg.RepairInterval = partitions, time.Second; i == joiner {
 			cfg.AutoJoin, cfg.TransferRate = true, 1
 		}
@@ -53,19 +53,19 @@ func TestDiagnosticsDuringJoin(t *testing.T) {
 		return slices.Equal(lacking(), []string{c.Name(joiner)})
 	})
 	for i := range c.Size() {
-		if code, body := c.ask(i, "/readyz?settled"); (code == http.StatusOK) != (i != joiner) {
+		if code, body := c.httpGet(i, "/readyz?settled"); (code == http.StatusOK) != (i != joiner) {
 			t.Errorf("%s: /readyz?settled returned %d: %s", c.Name(i), code, body)
 		}
 	}
-	if code, body := c.ask(joiner, "/readyz"); code != http.StatusOK {
+	if code, body := c.httpGet(joiner, "/readyz"); code != http.StatusOK {
 		t.Errorf("/readyz returned %d: %s", code, body)
 	}
 
 	c.Stop(joiner)
 	c.Configure(joiner, func(cfg *config.Config) { cfg.TransferRate = 0 })
-	c.bring(joiner)
+	c.startAndWaitReady(joiner)
 	c.Eventually("the new node is settled", func() bool {
-		code, _ := c.ask(joiner, "/readyz?settled")
+		code, _ := c.httpGet(joiner, "/readyz?settled")
 		return code == http.StatusOK && len(lacking()) == 0
 	})
 	for i := range joiner {
@@ -76,7 +76,7 @@ func TestDiagnosticsDuringJoin(t *testing.T) {
 			t.Errorf("%s logged %d lines about the deletion, want 2", c.Name(i), len(lines))
 		}
 		// The lag of a partition that the node has given up would grow forever and trigger an alert.
-		_, metrics := c.ask(i, "/metrics")
+		_, metrics := c.httpGet(i, "/metrics")
 		if got := strings.Count(metrics, "\nstarling_watermark_age_seconds{"); got != partitions*3/4 {
 			t.Errorf("%s reports the lag of %d partitions, but owns %d", c.Name(i), got, partitions*3/4)
 		}
@@ -91,7 +91,7 @@ func (c *cluster) awaitLowWatermarks() {
 		for p := range e.Partitions() {
 			first, _ := e.PartitionRange(p)
 			for i := range 3 {
-				if c.Node(i).Floor(first) == 0 {
+				if c.Node(i).LowWatermarkAt(first) == 0 {
 					return false
 				}
 			}
@@ -104,7 +104,7 @@ func (c *cluster) awaitLowWatermarks() {
 // peer's death.
 func TestDeathIsLoggedAsWarning(t *testing.T) {
 	long.Test(t)
-	c := besideOthers(t, testcluster.Options{Nodes: 3})
+	c := newParallelCluster(t, testcluster.Options{Nodes: 3})
 	for _, test := range []struct {
 		node         int
 		stop         func(int)

@@ -18,14 +18,14 @@ import (
 func TestFullDisks(t *testing.T) {
 	long.Test(t)
 	const reserve, room = 64 << 20, 1 << 30
-	c := besideOthers(t, testcluster.Options{Nodes: 4, Configure: func(_ int, cfg *config.Config) {
+	c := newParallelCluster(t, testcluster.Options{Nodes: 4, Configure: func(_ int, cfg *config.Config) {
 		cfg.DiskReserve, cfg.SlowReplica = reserve, time.Second
 	}})
 	for i := range c.Size() {
 		c.SetDiskFree(i, room)
 	}
 	c.stopAll()
-	c.bring(rangeOf(c.Size())...)
+	c.startAndWaitReady(rangeOf(c.Size())...)
 	k := func(i int) *pb.ItemKey { return key("full", fmt.Sprint(i)) }
 	owners, others := c.Owners("", k(0).GetPartitionKey())
 	full, strict := owners[0], &pb.WriteOptions{Mode: pb.QuorumMode_QUORUM_MODE_STRICT}

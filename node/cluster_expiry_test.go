@@ -18,7 +18,7 @@ import (
 // run slightly ahead. A value is therefore certain to exist until shortly before its expiration,
 // and certain to be gone afterward.
 func TestExpiry(t *testing.T) {
-	c := besideOthers(t, testcluster.Options{Configure: steady})
+	c := newParallelCluster(t, testcluster.Options{Configure: waitForSlowReplicas})
 	for _, test := range []struct {
 		name string
 		run  func(c *cluster)
@@ -27,13 +27,13 @@ func TestExpiry(t *testing.T) {
 		{"a delete without a context", deleteOfExpired},
 		{"a sibling", siblingExpires},
 		{"last write wins", lastWriteExpires},
-		{"pages count what is live", pagesBesideExpired},
+		{"pages count what is live", pagesSkipExpiredItems},
 		{"a retry", retryKeepsExpiry},
 		{"a bucket's default", bucketExpiry},
-		{"no time to live", refusedExpiry},
+		{"no time to live", invalidTTLIsRejected},
 		{"clocks that differ", expiryUnderSkew},
 	} {
-		t.Run(test.name, func(t *testing.T) { test.run(c.in(t)) })
+		t.Run(test.name, func(t *testing.T) { test.run(c.forSubtest(t)) })
 	}
 }
 
@@ -55,30 +55,30 @@ func allOwners() *pb.WriteOptions {
 	return &pb.WriteOptions{W: all, Mode: pb.QuorumMode_QUORUM_MODE_STRICT}
 }
 
-// putFor writes a value with TTL d to all owners and checks that it expires d after its timestamp.
-func (c *cluster) putFor(at int, d time.Duration, req *pb.PutRequest) *pb.PutResponse {
+// putWithTTL writes a value with TTL d to all owners and checks that it expires d after its timestamp.
+func (c *cluster) putWithTTL(at int, d time.Duration, req *pb.PutRequest) *pb.PutResponse {
 	c.t.Helper()
 	req.Ttl, req.Options = ttl(d), allOwners()
 	resp := c.put(at, req)
-	if want := dateOf(resp).Add(d).UnixMilli(); resp.GetExpiresAtMs() != want {
-		c.t.Errorf("dated %v, for %v: expires at %d, want %d", dateOf(resp), d, resp.GetExpiresAtMs(), want)
+	if want := writeTime(resp).Add(d).UnixMilli(); resp.GetExpiresAtMs() != want {
+		c.t.Errorf("dated %v, for %v: expires at %d, want %d", writeTime(resp), d, resp.GetExpiresAtMs(), want)
 	}
 	return resp
 }
 
-// outlive waits until a write has expired on every node's clock.
-func (c *cluster) outlive(resp *pb.PutResponse) {
+// waitExpired waits until a write has expired on every node's clock.
+func (c *cluster) waitExpired(resp *pb.PutResponse) {
 	time.Sleep(time.Until(time.UnixMilli(resp.GetExpiresAtMs()).Add(time.Millisecond)))
 }
 
-// still reports whether a write is still unexpired on every node's clock. Tests use it to skip
+// notYetExpired reports whether a write is still unexpired on every node's clock. Tests use it to skip
 // assertions when the machine was too slow.
-func still(resp *pb.PutResponse) bool {
+func notYetExpired(resp *pb.PutResponse) bool {
 	return time.Until(time.UnixMilli(resp.GetExpiresAtMs())) > 100*time.Millisecond
 }
 
-// scanned scans a bucket and returns its sort keys in sorted order.
-func (c *cluster) scanned(at int, bucket string, keysOnly bool) []string {
+// scanSortKeys scans a bucket and returns its sort keys in sorted order.
+func (c *cluster) scanSortKeys(at int, bucket string, keysOnly bool) []string {
 	c.t.Helper()
 	ctx, cancel := context.WithTimeout(context.Background(), callTimeout)
 	defer cancel()
@@ -102,8 +102,8 @@ func (c *cluster) scanned(at int, bucket string, keysOnly bool) []string {
 	}
 }
 
-// queried pages through a query and returns the sort keys and the number of pages.
-func (c *cluster) queried(at int, req *pb.QueryRequest) (keys []string, pages int) {
+// querySortKeys pages through a query and returns the sort keys and the number of pages.
+func (c *cluster) querySortKeys(at int, req *pb.QueryRequest) (keys []string, pages int) {
 	c.t.Helper()
 	ctx, cancel := context.WithTimeout(context.Background(), callTimeout)
 	defer cancel()
@@ -132,15 +132,15 @@ func expiresEverywhere(c *cluster) {
 	k := key("everywhere", "s")
 	forever := key("everywhere", "z")
 	c.put(0, &pb.PutRequest{Bucket: "expiry", Key: forever, Value: []byte("kept")})
-	written := c.putFor(3, shortTTL, &pb.PutRequest{Bucket: "expiry", Key: k, Value: []byte("v")})
+	written := c.putWithTTL(3, shortTTL, &pb.PutRequest{Bucket: "expiry", Key: k, Value: []byte("v")})
 	got := c.get(4, &pb.GetRequest{Bucket: "expiry", Key: k})
-	if still(written) && (len(got.GetVersions()) != 1 || got.GetVersions()[0].GetExpiresAtMs() != written.GetExpiresAtMs()) {
+	if notYetExpired(written) && (len(got.GetVersions()) != 1 || got.GetVersions()[0].GetExpiresAtMs() != written.GetExpiresAtMs()) {
 		c.t.Errorf("before: %v", got.GetVersions())
 	}
 	if v := c.want(0, "expiry", forever, "kept").GetVersions(); len(v) != 1 || v[0].GetExpiresAtMs() != 0 {
 		c.t.Errorf("a value without time to live: %v", v)
 	}
-	c.outlive(written)
+	c.waitExpired(written)
 	ctx, cancel := context.WithTimeout(context.Background(), callTimeout)
 	defer cancel()
 	for at := range c.Size() {
@@ -153,12 +153,12 @@ func expiresEverywhere(c *cluster) {
 			c.t.Errorf("batch through %s: %v, %v", c.Name(at), batch, err)
 		}
 		for _, reverse := range []bool{false, true} {
-			if keys, _ := c.queried(at, &pb.QueryRequest{Bucket: "expiry", PartitionKey: k.GetPartitionKey(), Reverse: reverse}); !slices.Equal(keys, []string{"z"}) {
+			if keys, _ := c.querySortKeys(at, &pb.QueryRequest{Bucket: "expiry", PartitionKey: k.GetPartitionKey(), Reverse: reverse}); !slices.Equal(keys, []string{"z"}) {
 				c.t.Errorf("query through %s: %q", c.Name(at), keys)
 			}
 		}
 		for _, keysOnly := range []bool{false, true} {
-			if keys := c.scanned(at, "expiry", keysOnly); !slices.Equal(keys, []string{"z"}) {
+			if keys := c.scanSortKeys(at, "expiry", keysOnly); !slices.Equal(keys, []string{"z"}) {
 				c.t.Errorf("scan through %s: %q", c.Name(at), keys)
 			}
 		}
@@ -166,13 +166,13 @@ func expiresEverywhere(c *cluster) {
 		if resp.GetVersions() != 1 {
 			c.t.Errorf("%d versions: the context does not cover what has expired", resp.GetVersions())
 		}
-		c.outlive(resp)
+		c.waitExpired(resp)
 	}
 }
 
 func deleteOfExpired(c *cluster) {
 	k := key("expired-delete", "")
-	c.outlive(c.putFor(0, time.Millisecond, &pb.PutRequest{Key: k, Value: []byte("v")}))
+	c.waitExpired(c.putWithTTL(0, time.Millisecond, &pb.PutRequest{Key: k, Value: []byte("v")}))
 	if resp := c.delete(3, &pb.DeleteRequest{Key: k, Options: allOwners()}); resp.GetVersions() != 1 {
 		c.t.Errorf("%d versions after the delete", resp.GetVersions())
 	}
@@ -184,19 +184,19 @@ func deleteOfExpired(c *cluster) {
 func siblingExpires(c *cluster) {
 	k := key("expired-sibling", "")
 	c.put(0, &pb.PutRequest{Key: k, Value: []byte("stays"), Options: allOwners()})
-	written := c.putFor(1, time.Millisecond, &pb.PutRequest{Key: k, Value: []byte("goes")})
+	written := c.putWithTTL(1, time.Millisecond, &pb.PutRequest{Key: k, Value: []byte("goes")})
 	if written.GetVersions() != 2 || len(written.GetContext()) != 0 {
 		c.t.Errorf("beside another: %v", written)
 	}
-	c.outlive(written)
+	c.waitExpired(written)
 	got := c.want(2, "", k, "stays")
 	if resp := c.put(3, &pb.PutRequest{Key: k, Value: []byte("new"), Context: got.GetContext(), Options: allOwners()}); resp.GetVersions() != 1 {
 		c.t.Errorf("%d versions after a write with the context", resp.GetVersions())
 	}
 	seen := c.want(4, "", k, "new")
-	written = c.putFor(0, time.Millisecond, &pb.PutRequest{Key: k, Value: []byte("goes, too")})
+	written = c.putWithTTL(0, time.Millisecond, &pb.PutRequest{Key: k, Value: []byte("goes, too")})
 	c.delete(1, &pb.DeleteRequest{Key: k, Context: seen.GetContext(), Options: allOwners()})
-	c.outlive(written)
+	c.waitExpired(written)
 	c.want(2, "", k)
 }
 
@@ -206,7 +206,7 @@ func lastWriteExpires(c *cluster) {
 	c.createBucket(&pb.Bucket{Name: bucket, Conflict: pb.ConflictPolicy_CONFLICT_POLICY_LWW})
 	k := key("k", "")
 	c.put(0, &pb.PutRequest{Bucket: bucket, Key: k, Value: []byte("old"), Options: allOwners()})
-	c.outlive(c.putFor(1, time.Millisecond, &pb.PutRequest{Bucket: bucket, Key: k, Value: []byte("last")}))
+	c.waitExpired(c.putWithTTL(1, time.Millisecond, &pb.PutRequest{Bucket: bucket, Key: k, Value: []byte("last")}))
 	for at := range c.Size() {
 		c.want(at, bucket, k)
 	}
@@ -215,7 +215,7 @@ func lastWriteExpires(c *cluster) {
 }
 
 // Three of every four items expire. Only live items count toward a page's limit.
-func pagesBesideExpired(c *cluster) {
+func pagesSkipExpiredItems(c *cluster) {
 	ctx, cancel := context.WithTimeout(context.Background(), callTimeout)
 	defer cancel()
 	batch := &pb.BatchPutRequest{Options: allOwners()}
@@ -236,10 +236,10 @@ func pagesBesideExpired(c *cluster) {
 	})
 	for _, r := range wrote.GetResults() {
 		if time.Until(time.UnixMilli(r.GetOk().GetExpiresAtMs())) < longTTL/2 {
-			c.outlive(r.GetOk())
+			c.waitExpired(r.GetOk())
 		}
 	}
-	keys, pages := c.queried(1, &pb.QueryRequest{PartitionKey: []byte("expired-pages"), Limit: 25})
+	keys, pages := c.querySortKeys(1, &pb.QueryRequest{PartitionKey: []byte("expired-pages"), Limit: 25})
 	if !slices.Equal(keys, want) || pages != 4 {
 		c.t.Errorf("%d items in %d pages, want %d in 4", len(keys), pages, len(want))
 	}
@@ -252,7 +252,7 @@ func retryKeepsExpiry(c *cluster) {
 		c.t.Fatal(err)
 	}
 	first := &pb.PutRequest{Key: key("expiry-retry", ""), Value: []byte("v"), RequestId: id[:]}
-	written := c.putFor(0, longTTL, first)
+	written := c.putWithTTL(0, longTTL, first)
 	for at := range c.Size() {
 		again := c.put(at, &pb.PutRequest{Key: first.Key, Value: first.Value, RequestId: first.RequestId, Ttl: ttl(2 * longTTL)})
 		if !again.GetRepeated() || again.GetExpiresAtMs() != written.GetExpiresAtMs() {
@@ -273,7 +273,7 @@ func bucketExpiry(c *cluster) {
 		resp := c.put(at, &pb.PutRequest{Bucket: bucket, Key: k, Value: []byte("v"), Ttl: t, Options: allOwners()})
 		expires := int64(0)
 		if want > 0 {
-			expires = dateOf(resp).Add(want).UnixMilli()
+			expires = writeTime(resp).Add(want).UnixMilli()
 		}
 		got := c.want(at, bucket, k, "v").GetVersions()
 		if resp.GetExpiresAtMs() != expires || len(got) != 1 || got[0].GetExpiresAtMs() != expires {
@@ -303,7 +303,7 @@ func bucketExpiry(c *cluster) {
 }
 
 // An invalid TTL is rejected, and nothing is written.
-func refusedExpiry(c *cluster) {
+func invalidTTLIsRejected(c *cluster) {
 	ctx, cancel := context.WithTimeout(context.Background(), callTimeout)
 	defer cancel()
 	k := key("expiry-refused", "")
@@ -344,8 +344,8 @@ func expiryUnderSkew(c *cluster) {
 	others := slices.DeleteFunc(rangeOf(c.Size()), func(i int) bool { return i == behind })
 	c.SetClock(behind, -late)
 	defer c.SetClock(behind, 0)
-	written := c.putFor(others[0], time.Millisecond, &pb.PutRequest{Key: k, Value: []byte("v")})
-	c.outlive(written)
+	written := c.putWithTTL(others[0], time.Millisecond, &pb.PutRequest{Key: k, Value: []byte("v")})
+	c.waitExpired(written)
 	for _, at := range others {
 		c.want(at, "", k)
 	}

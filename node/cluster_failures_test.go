@@ -18,7 +18,7 @@ import (
 // hinted handoff delivers them after the partition heals.
 func TestPartitionBetweenTwoNodes(t *testing.T) {
 	long.Test(t)
-	c := besideOthers(t, testcluster.Options{})
+	c := newParallelCluster(t, testcluster.Options{})
 	k := key("cut", "")
 	owners, others := c.Owners("", k.GetPartitionKey())
 	a, gone := owners[0], owners[2]
@@ -49,7 +49,7 @@ func TestPartitionBetweenTwoNodes(t *testing.T) {
 		}
 	}
 	c.Heal()
-	c.drained()
+	c.waitHintsDrained()
 	for i := range c.Size() {
 		c.want(i, "", k, "meanwhile")
 	}
@@ -60,7 +60,7 @@ func TestPartitionBetweenTwoNodes(t *testing.T) {
 // client's deadline is longer than that timeout.
 func TestSlowOwnersAreWaitedFor(t *testing.T) {
 	long.Test(t)
-	c := besideOthers(t, testcluster.Options{})
+	c := newParallelCluster(t, testcluster.Options{})
 	k := key("slow", "")
 	owners, others := c.Owners("", k.GetPartitionKey())
 	for _, o := range owners {
@@ -79,14 +79,14 @@ func TestSlowOwnersAreWaitedFor(t *testing.T) {
 // A fallback whose hint budget is exhausted rejects writes. A sloppy write that needs a fallback is
 // never acknowledged: it is rejected or its outcome is unknown. Other sloppy writes and strict
 // writes succeed, and reach the down owner when it returns.
-func TestHintBudgetsAreSpent(t *testing.T) {
+func TestHintBudgetExhausted(t *testing.T) {
 	long.Test(t)
 	c := newCluster(t, testcluster.Options{Configure: func(_ int, cfg *config.Config) {
 		cfg.HintBytes, cfg.HintBytesPerTarget = 1, 1
 	}})
 	k := func(sort string) *pb.ItemKey { return key("budget", sort) }
 	owners, _ := c.Owners("", k("").GetPartitionKey())
-	c.lose(owners[2])
+	c.crashAndWaitDead(owners[2])
 	_, err := c.tryPut(owners[0], &pb.PutRequest{Key: k("all"), Value: []byte("x"), Options: &pb.WriteOptions{W: all}})
 	if reason := reasonOf(err); reason != "OUTCOME_UNKNOWN" && reason != "QUORUM_UNAVAILABLE" {
 		t.Errorf("a write that needs a stand-in: %v (reason %q)", err, reason)
@@ -101,8 +101,8 @@ func TestHintBudgetsAreSpent(t *testing.T) {
 		}
 	}
 	c.Eventually("the debts are on record", func() bool { return c.hints(owners[0]) >= 2 })
-	c.bring(owners[2])
-	c.drained()
+	c.startAndWaitReady(owners[2])
+	c.waitHintsDrained()
 	c.checkDisks(k("sloppy"), k("strict"))
 }
 

@@ -25,12 +25,12 @@ var (
 
 // Parameters of TestFreshness.
 const (
-	freshWriters   = 12
-	freshReaders   = 12
-	freshTimeout   = time.Second // per attempt
-	freshTries     = 3           // maximum attempts per write
-	writesPerItem  = 60          // limits the causal history, which grows with overwrites
-	freshMaxOffset = 100 * time.Millisecond
+	freshWriters     = 12
+	freshReaders     = 12
+	freshTimeout     = time.Second // per attempt
+	freshMaxAttempts = 3           // maximum attempts per write
+	writesPerItem    = 60          // limits the causal history, which grows with overwrites
+	freshMaxOffset   = 100 * time.Millisecond
 )
 
 // TestFreshness checks three invariants of strict quorums with R+W>N: a read that starts after a
@@ -62,7 +62,7 @@ func TestFreshness(t *testing.T) {
 	for r := range freshReaders {
 		workers.Go(func() { f.read(mathrand.New(mathrand.NewPCG(seed, uint64(100+r)))) })
 	}
-	faults.Go(func() { f.disturb(ctx, rng) })
+	faults.Go(func() { f.injectFaults(ctx, rng) })
 	workers.Wait()
 	cancel()
 	faults.Wait()
@@ -88,38 +88,38 @@ type freshness struct {
 	done  atomic.Int64 // operations that succeeded
 	items []atomic.Pointer[freshItem]
 
-	mu   sync.Mutex
-	old  []*freshItem // items that are no longer written
-	bad  int
-	stop atomic.Bool
+	mu         sync.Mutex
+	old        []*freshItem // items that are no longer written
+	violations int
+	stop       atomic.Bool
 
 	acked, refused, unknown, answered, failed, siblings atomic.Int64
 
 	cuts, delays, crashes atomic.Int64
 }
 
-// more reports whether to continue. Unless stopped early, the run lasts until it has completed the
+// shouldContinue reports whether to continue. Unless stopped early, the run lasts until it has completed the
 // requested operations and injected at least one partition and one crash.
-func (f *freshness) more() bool {
+func (f *freshness) shouldContinue() bool {
 	return (f.done.Load() < f.ops || f.cuts.Load() == 0 || f.crashes.Load() == 0) && !f.stop.Load()
 }
 
-// violated reports a non-nil err as an invariant violation, and stops the run after five.
-func (f *freshness) violated(item *freshItem, err error) {
+// reportViolation reports a non-nil err as an invariant violation, and stops the run after five.
+func (f *freshness) reportViolation(item *freshItem, err error) {
 	if err == nil {
 		return
 	}
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	f.c.t.Errorf("item %q: %v", item.key.GetPartitionKey(), err)
-	if f.bad++; f.bad >= 5 {
+	if f.violations++; f.violations >= 5 {
 		f.stop.Store(true)
 	}
 }
 
 // write is the loop of writer w. It writes increasing numbers to one item after another.
 func (f *freshness) write(w int, rng *mathrand.Rand) {
-	for n := 0; f.more(); n++ {
+	for n := 0; f.shouldContinue(); n++ {
 		if n > 0 {
 			last := f.items[w].Swap(newFreshItem(w, n))
 			f.mu.Lock()
@@ -133,7 +133,7 @@ func (f *freshness) write(w int, rng *mathrand.Rand) {
 func (f *freshness) writeItem(item *freshItem, rng *mathrand.Rand) {
 	var token []byte // causal context covering the writes in seen
 	var seen []int
-	for n := 1; n <= writesPerItem && f.more(); n++ {
+	for n := 1; n <= writesPerItem && f.shouldContinue(); n++ {
 		item.history.begin(n, seen)
 		resp, outcome := f.put(item, n, token, rng)
 		switch {
@@ -153,14 +153,14 @@ func (f *freshness) writeItem(item *freshItem, rng *mathrand.Rand) {
 func (f *freshness) put(item *freshItem, n int, token []byte, rng *mathrand.Rand) (*pb.PutResponse, error) {
 	id, err := causal.NewRequestID(time.Now().UnixMilli(), rand.Reader)
 	if err != nil {
-		f.violated(item, err)
+		f.reportViolation(item, err)
 	}
 	req := &pb.PutRequest{
 		Key: item.key, Value: []byte(strconv.Itoa(n)), Context: token, RequestId: id[:],
 		Options: &pb.WriteOptions{W: quorum, Mode: pb.QuorumMode_QUORUM_MODE_STRICT},
 	}
 	unknown, last := false, error(nil)
-	for range freshTries {
+	for range freshMaxAttempts {
 		ctx, cancel := context.WithTimeout(context.Background(), freshTimeout)
 		resp, err := f.c.KV(rng.IntN(f.c.Size())).Put(ctx, req)
 		cancel()
@@ -170,7 +170,7 @@ func (f *freshness) put(item *freshItem, n int, token []byte, rng *mathrand.Rand
 			f.done.Add(1)
 			return resp, nil
 		}
-		unknown = unknown || !certainlyUndone(err)
+		unknown = unknown || !definitelyNotApplied(err)
 		last = err
 		time.Sleep(time.Duration(rng.IntN(20)) * time.Millisecond)
 	}
@@ -179,12 +179,12 @@ func (f *freshness) put(item *freshItem, n int, token []byte, rng *mathrand.Rand
 		return nil, last
 	}
 	f.refused.Add(1)
-	f.violated(item, item.history.refuse(n))
+	f.reportViolation(item, item.history.refuse(n))
 	return nil, last
 }
 
-// certainlyUndone reports whether an error guarantees that the write was not applied.
-func certainlyUndone(err error) bool {
+// definitelyNotApplied reports whether an error guarantees that the write was not applied.
+func definitelyNotApplied(err error) bool {
 	switch reasonOf(err) {
 	case "QUORUM_UNAVAILABLE", "NOT_READY", "OVERLOADED", "CLOCK_OFFSET":
 		return true
@@ -194,7 +194,7 @@ func certainlyUndone(err error) bool {
 }
 
 func (f *freshness) read(rng *mathrand.Rand) {
-	for f.more() {
+	for f.shouldContinue() {
 		item := f.items[rng.IntN(len(f.items))].Load()
 		f.mu.Lock()
 		if len(f.old) > 0 && rng.IntN(10) == 0 {
@@ -209,7 +209,7 @@ func (f *freshness) read(rng *mathrand.Rand) {
 
 // readOnce reads an item at quorum and checks the result against its history.
 func (f *freshness) readOnce(item *freshItem, rng *mathrand.Rand) (*pb.GetResponse, []int, bool) {
-	demanded := item.history.demand()
+	demanded := item.history.requiredWrites()
 	ctx, cancel := context.WithTimeout(context.Background(), freshTimeout)
 	defer cancel()
 	got, err := f.c.KV(rng.IntN(f.c.Size())).Get(ctx, &pb.GetRequest{
@@ -223,11 +223,11 @@ func (f *freshness) readOnce(item *freshItem, rng *mathrand.Rand) (*pb.GetRespon
 	for _, v := range got.GetVersions() {
 		n, err := strconv.Atoi(string(v.GetValue()))
 		if err != nil {
-			f.violated(item, err)
+			f.reportViolation(item, err)
 		}
 		shown = append(shown, n)
 	}
-	f.violated(item, item.history.read(demanded, shown))
+	f.reportViolation(item, item.history.checkRead(demanded, shown))
 	f.answered.Add(1)
 	f.done.Add(1)
 	if len(shown) > 1 {
@@ -236,9 +236,9 @@ func (f *freshness) readOnce(item *freshItem, rng *mathrand.Rand) (*pb.GetRespon
 	return got, shown, true
 }
 
-// disturb injects and heals faults until ctx is done. Before returning, it heals the network and
+// injectFaults injects and heals faults until ctx is done. Before returning, it heals the network and
 // restarts the crashed nodes.
-func (f *freshness) disturb(ctx context.Context, rng *mathrand.Rand) {
+func (f *freshness) injectFaults(ctx context.Context, rng *mathrand.Rand) {
 	var down []int
 	defer func() {
 		f.c.Heal()

@@ -36,8 +36,8 @@ const maxValue = 1 << 20 // the value size limit of the clusters in this file
 
 // Invalid client requests are rejected with a reason and have no effect.
 func TestBadRequests(t *testing.T) {
-	c := besideOthers(t, testcluster.Options{Configure: func(i int, cfg *config.Config) {
-		steady(i, cfg)
+	c := newParallelCluster(t, testcluster.Options{Configure: func(i int, cfg *config.Config) {
+		waitForSlowReplicas(i, cfg)
 		cfg.MaxValueBytes = maxValue
 	}})
 	for _, test := range []struct {
@@ -50,9 +50,9 @@ func TestBadRequests(t *testing.T) {
 		{"services of each port", servicesOfPorts},
 	} {
 		t.Run(test.name, func(t *testing.T) {
-			c := c.in(t)
+			c := c.forSubtest(t)
 			test.run(c)
-			c.stillServes()
+			c.checkAllNodesServe()
 		})
 	}
 }
@@ -70,11 +70,11 @@ func TestGarbage(t *testing.T) {
 		run   func(c *cluster)
 	}{
 		{"noise on every port", 256 << 20, noiseOnEveryPort},
-		{"frames that claim a gigabyte", 64 << 20, hugeClaims},
+		{"frames that claim a gigabyte", 64 << 20, hugeLengthPrefixes},
 		{"values over the limit", 256 << 20, largeValues},
 	} {
 		t.Run(test.name, func(t *testing.T) {
-			c := c.in(t)
+			c := c.forSubtest(t)
 			var before, after runtime.MemStats
 			runtime.ReadMemStats(&before)
 			test.run(c)
@@ -82,13 +82,13 @@ func TestGarbage(t *testing.T) {
 			if grown := after.TotalAlloc - before.TotalAlloc; grown > test.alloc {
 				t.Errorf("allocated %d MiB, at most %d are expected", grown>>20, test.alloc>>20)
 			}
-			c.stillServes()
+			c.checkAllNodesServe()
 		})
 	}
 }
 
-// stillServes checks that every node is still running and serves reads and writes.
-func (c *cluster) stillServes() {
+// checkAllNodesServe checks that every node is still running and serves reads and writes.
+func (c *cluster) checkAllNodesServe() {
 	c.t.Helper()
 	c.WaitReady()
 	for i := range c.Size() {
@@ -143,7 +143,7 @@ func noiseOnEveryPort(c *cluster) {
 	c.Eventually("the noise on the gossip port is in the log", func() bool {
 		return strings.Contains(c.Log(1), "rejected non-gossip traffic")
 	})
-	c.stillServes() // while the idle connections are still open
+	c.checkAllNodesServe() // while the idle connections are still open
 	for _, conn := range silent {
 		_ = conn.Close()
 	}
@@ -163,23 +163,23 @@ func sendTCP(t testing.TB, addr string, noise []byte) {
 	_, _ = io.Copy(io.Discard, io.LimitReader(conn, 1<<20))
 }
 
-func hugeClaims(c *cluster) {
+func hugeLengthPrefixes(c *cluster) {
 	for _, at := range []struct{ addr, method string }{
 		{c.ClientAddr(2), "/starling.v1.KV/Put"},
 		{c.PeerAddr(2), "/starling.v1.Replica/Requests"},
 		{c.PeerAddr(2), "/starling.v1.Replica/Bulk"},
 	} {
 		for range 5 {
-			if code := claim(c.t, at.addr, at.method, 1<<30); code != codes.ResourceExhausted {
+			if code := sendLengthPrefix(c.t, at.addr, at.method, 1<<30); code != codes.ResourceExhausted {
 				c.t.Errorf("%s: a message of 1 GiB is answered with %v", at.method, code)
 			}
 		}
 	}
 }
 
-// claim calls a method over raw HTTP/2, sending only the length prefix of a message of the given
+// sendLengthPrefix calls a method over raw HTTP/2, sending only the length prefix of a message of the given
 // size. It returns the gRPC status code.
-func claim(t testing.TB, addr, method string, size uint32) codes.Code {
+func sendLengthPrefix(t testing.TB, addr, method string, size uint32) codes.Code {
 	t.Helper()
 	conn, err := net.Dial("tcp", addr)
 	if err != nil {
@@ -334,7 +334,7 @@ func badContexts(c *cluster) {
 		wantReason(c.t, "a delete with a context: "+bad.name, err, pb.Reason_REASON_INVALID_CONTEXT)
 	}
 	c.want(2, "", k, "1")
-	c.clocksUnharmed()
+	c.checkNoFutureTimestamps()
 }
 
 func randomBytes(n int) []byte {
@@ -343,8 +343,8 @@ func randomBytes(n int) []byte {
 	return b
 }
 
-// clocksUnharmed checks that no node creates versions with future timestamps.
-func (c *cluster) clocksUnharmed() {
+// checkNoFutureTimestamps checks that no node creates versions with future timestamps.
+func (c *cluster) checkNoFutureTimestamps() {
 	c.t.Helper()
 	for i := range c.Size() {
 		if c.Node(i) == nil {
@@ -375,7 +375,7 @@ func badRequestIDs(c *cluster) {
 			if err != nil {
 				c.t.Fatal(err)
 			}
-			_, err = patiently(c.tryPut, at, &pb.PutRequest{Key: k, Value: []byte("x"), RequestId: id[:]})
+			_, err = withRetries(c.tryPut, at, &pb.PutRequest{Key: k, Value: []byte("x"), RequestId: id[:]})
 			wantReason(c.t, "a request id "+bad.name, err, bad.reason)
 			if status.Code(err) != codes.FailedPrecondition {
 				c.t.Errorf("a request id %s: code %v", bad.name, status.Code(err))
@@ -387,7 +387,7 @@ func badRequestIDs(c *cluster) {
 		wantReason(c.t, fmt.Sprintf("request id %x", id), err, pb.Reason_REASON_INVALID_ARGUMENT)
 	}
 	c.want(3, "", k)
-	c.clocksUnharmed()
+	c.checkNoFutureTimestamps()
 }
 
 // Each port exposes only its own services: reflection and health are on the client port, and the
@@ -401,7 +401,7 @@ func servicesOfPorts(c *cluster) {
 			c.t.Errorf("health of %q: %v, %v", service, got, err)
 		}
 	}
-	served := reflected(ctx, c.t, c.Conn(0))
+	served := listServices(ctx, c.t, c.Conn(0))
 	for _, service := range []string{"starling.v1.KV", "starling.v1.Cluster", "grpc.health.v1.Health"} {
 		if !slices.Contains(served, service) {
 			c.t.Errorf("reflection on the client port does not list %s: %v", service, served)
@@ -440,7 +440,7 @@ func servicesOfPorts(c *cluster) {
 	http.DefaultClient.CloseIdleConnections()
 }
 
-func reflected(ctx context.Context, t testing.TB, conn *grpc.ClientConn) (services []string) {
+func listServices(ctx context.Context, t testing.TB, conn *grpc.ClientConn) (services []string) {
 	t.Helper()
 	stream, err := reflectpb.NewServerReflectionClient(conn).ServerReflectionInfo(ctx)
 	if err != nil {

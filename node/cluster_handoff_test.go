@@ -16,8 +16,8 @@ import (
 	"github.com/starling-db/starling/test/long"
 )
 
-// lose crashes a node and waits until all running nodes have marked it dead.
-func (c *cluster) lose(i int) {
+// crashAndWaitDead crashes a node and waits until all running nodes have marked it dead.
+func (c *cluster) crashAndWaitDead(i int) {
 	c.t.Helper()
 	c.Crash(i)
 	for by := range c.Size() {
@@ -29,8 +29,8 @@ func (c *cluster) lose(i int) {
 	}
 }
 
-// bring restarts the given nodes and waits until the cluster is ready.
-func (c *cluster) bring(nodes ...int) {
+// startAndWaitReady restarts the given nodes and waits until the cluster is ready.
+func (c *cluster) startAndWaitReady(nodes ...int) {
 	c.t.Helper()
 	for _, i := range nodes {
 		c.Start(i)
@@ -48,12 +48,12 @@ func (c *cluster) stopAll() {
 	stopping.Wait()
 }
 
-// lingers slightly exceeds the time that an acknowledged write can remain in flight to a fallback.
-const lingers = 3500 * time.Millisecond
+// lateHintWindow slightly exceeds the time that an acknowledged write can remain in flight to a fallback.
+const lateHintWindow = 3500 * time.Millisecond
 
-// settled waits until no hints have been pending for long enough that no in-flight write can create
+// waitHintsQuiescent waits until no hints have been pending for long enough that no in-flight write can create
 // one.
-func (c *cluster) settled() {
+func (c *cluster) waitHintsQuiescent() {
 	c.t.Helper()
 	since := time.Now()
 	c.Eventually("no hints come any more", func() bool {
@@ -62,11 +62,11 @@ func (c *cluster) settled() {
 				since = time.Now()
 			}
 		}
-		return time.Since(since) > lingers
+		return time.Since(since) > lateHintWindow
 	})
 }
 
-func (c *cluster) drained() {
+func (c *cluster) waitHintsDrained() {
 	c.t.Helper()
 	c.Eventually("all hints are handed over", func() bool {
 		for i := range c.Size() {
@@ -78,16 +78,16 @@ func (c *cluster) drained() {
 	})
 }
 
-// stored returns an item's state and the total hint count from a stopped node's disk.
-func (c *cluster) stored(i int, bucket uint64, k *pb.ItemKey) (state causal.State, hints int) {
+// storedState returns an item's state and the total hint count from a stopped node's disk.
+func (c *cluster) storedState(i int, bucket uint64, k *pb.ItemKey) (state causal.State, hints int) {
 	c.t.Helper()
-	states, hints := c.allStored(i, bucket, []*pb.ItemKey{k})
+	states, hints := c.storedStates(i, bucket, []*pb.ItemKey{k})
 	return states[0], hints
 }
 
-// allStored returns the states of several items and the total hint count from a stopped node's
+// storedStates returns the states of several items and the total hint count from a stopped node's
 // disk.
-func (c *cluster) allStored(i int, bucket uint64, keys []*pb.ItemKey) (states []causal.State, hints int) {
+func (c *cluster) storedStates(i int, bucket uint64, keys []*pb.ItemKey) (states []causal.State, hints int) {
 	c.t.Helper()
 	s := c.Storage(i)
 	defer s.Close()
@@ -115,12 +115,12 @@ func (c *cluster) checkDisks(keys ...*pb.ItemKey) {
 	for at, k := range keys {
 		owners[at], _ = c.Owners("", k.GetPartitionKey())
 	}
-	c.settled()
+	c.waitHintsQuiescent()
 	c.stopAll()
 	disks := make([][]causal.State, c.Size())
 	for i := range disks {
 		hints := 0
-		if disks[i], hints = c.allStored(i, bucket, keys); hints > 0 {
+		if disks[i], hints = c.storedStates(i, bucket, keys); hints > 0 {
 			c.t.Errorf("%d hints on the disk of %s", hints, c.Name(i))
 		}
 	}
@@ -152,14 +152,14 @@ func (c *cluster) traceOf(x *pb.Explain, node int, action string) *pb.ReplicaTra
 // its copy. Until then, sloppy reads find the item on the fallback. A read that reaches the owner
 // before the hint does triggers read repair.
 func TestHandoffOfOneOwner(t *testing.T) {
-	c := besideOthers(t, testcluster.Options{Configure: func(i int, cfg *config.Config) {
-		steady(i, cfg)
+	c := newParallelCluster(t, testcluster.Options{Configure: func(i int, cfg *config.Config) {
+		waitForSlowReplicas(i, cfg)
 		cfg.RepairInterval = 0 // read repair must deliver the missed write
 	}})
 	k := key("handoff", "s")
 	owners, others := c.Owners("", k.GetPartitionKey())
 	a, b, gone, fallback := owners[0], owners[1], owners[2], others[0]
-	c.lose(gone)
+	c.crashAndWaitDead(gone)
 
 	put := c.put(a, &pb.PutRequest{Key: k, Value: []byte("kept"), Options: &pb.WriteOptions{W: all, Explain: true}})
 	if put.GetAcknowledged() != 3 || put.GetFallbacks() != 1 {
@@ -194,7 +194,7 @@ func TestHandoffOfOneOwner(t *testing.T) {
 	}
 
 	c.Stop(fallback) // so that its hint can't come before the read
-	c.bring(gone)
+	c.startAndWaitReady(gone)
 	got = c.get(a, &pb.GetRequest{Key: k, Options: &pb.ReadOptions{R: all, Explain: true}})
 	if !slices.Equal(valuesOf(got.GetVersions()), []string{"kept"}) || got.GetFallbacks() != 0 {
 		t.Errorf("a read that meets the owner that was away: %v", got)
@@ -206,8 +206,8 @@ func TestHandoffOfOneOwner(t *testing.T) {
 	if repaired < 0 || back == nil {
 		t.Errorf("the read did not mend the owner: %v", got.GetExplain())
 	}
-	c.bring(fallback)
-	c.drained()
+	c.startAndWaitReady(fallback)
+	c.waitHintsDrained()
 	c.checkDisks(k)
 }
 
@@ -232,12 +232,12 @@ func (c *cluster) wantHint(holder, target int) {
 // none.
 func TestHandoffOfAllOwners(t *testing.T) {
 	long.Test(t)
-	c := besideOthers(t, testcluster.Options{})
+	c := newParallelCluster(t, testcluster.Options{})
 	k := key("orphan", "s")
 	owners, others := c.Owners("", k.GetPartitionKey())
 	c.put(owners[0], &pb.PutRequest{Key: k, Value: []byte("before"), Options: &pb.WriteOptions{W: all}})
-	c.lose(owners[1])
-	c.lose(owners[2])
+	c.crashAndWaitDead(owners[1])
+	c.crashAndWaitDead(owners[2])
 
 	// Use a strict read: on a busy machine, a sloppy read may also query others[0], which has no
 	// copy.
@@ -247,9 +247,9 @@ func TestHandoffOfAllOwners(t *testing.T) {
 		t.Errorf("a write with one owner left: %v", put)
 	}
 	c.wantValue(others[0], k, "one owner")
-	c.wantRefused(owners[0], k, "1")
+	c.wantStrictQuorumUnavailable(owners[0], k, "1")
 
-	c.lose(owners[0])
+	c.crashAndWaitDead(owners[0])
 	put = c.put(others[0], &pb.PutRequest{Key: k, Value: []byte("no owner"), Context: put.GetContext(), Options: &pb.WriteOptions{Explain: true}})
 	if put.GetAcknowledged() != 2 || put.GetFallbacks() != 2 || len(put.GetContext()) == 0 {
 		t.Errorf("a write with no owner left: %v", put)
@@ -262,10 +262,10 @@ func TestHandoffOfAllOwners(t *testing.T) {
 		hinted[m.GetHintFor()] = true
 	}
 	c.wantValue(others[1], k, "no owner")
-	c.wantRefused(others[0], k, "0")
+	c.wantStrictQuorumUnavailable(others[0], k, "0")
 
-	c.bring(owners...)
-	c.drained()
+	c.startAndWaitReady(owners...)
+	c.waitHintsDrained()
 	for i := range c.Size() {
 		c.want(i, "", k, "no owner")
 	}
@@ -281,9 +281,9 @@ func (c *cluster) wantValue(at int, k *pb.ItemKey, value string) {
 	}
 }
 
-// wantRefused checks that strict puts and gets are rejected, and that the put's error reports the
+// wantStrictQuorumUnavailable checks that strict puts and gets are rejected, and that the put's error reports the
 // required and live replica counts.
-func (c *cluster) wantRefused(at int, k *pb.ItemKey, live string) {
+func (c *cluster) wantStrictQuorumUnavailable(at int, k *pb.ItemKey, live string) {
 	c.t.Helper()
 	_, err := c.tryPut(at, &pb.PutRequest{Key: k, Value: []byte("refused"), Options: &pb.WriteOptions{Mode: pb.QuorumMode_QUORUM_MODE_STRICT}})
 	wantReason(c.t, "a strict put", err, pb.Reason_REASON_QUORUM_UNAVAILABLE)

@@ -70,21 +70,21 @@ func newCluster(t *testing.T, o testcluster.Options) *cluster {
 	return &cluster{testcluster.New(t, o), t}
 }
 
-// besideOthers is like newCluster, but marks the test as parallel. It suits tests that spend most
+// newParallelCluster is like newCluster, but marks the test as parallel. It suits tests that spend most
 // of their time waiting.
-func besideOthers(t *testing.T, o testcluster.Options) *cluster {
+func newParallelCluster(t *testing.T, o testcluster.Options) *cluster {
 	t.Helper()
 	t.Parallel()
 	o.IgnoreUnrelatedGoroutines = true
 	return newCluster(t, o)
 }
 
-// steady makes nodes wait for a slow owner instead of trying another node. On a busy machine any
+// waitForSlowReplicas makes nodes wait for a slow owner instead of trying another node. On a busy machine any
 // owner may be slow, and some tests check which nodes took part.
-func steady(_ int, cfg *config.Config) { cfg.SlowReplica = callTimeout }
+func waitForSlowReplicas(_ int, cfg *config.Config) { cfg.SlowReplica = callTimeout }
 
-// in returns a view of the cluster that reports failures to the subtest t.
-func (c *cluster) in(t *testing.T) *cluster { return &cluster{c.ForSubtest(t), t} }
+// forSubtest returns a view of the cluster that reports failures to the subtest t.
+func (c *cluster) forSubtest(t *testing.T) *cluster { return &cluster{c.ForSubtest(t), t} }
 
 func (c *cluster) tryPut(at int, req *pb.PutRequest) (*pb.PutResponse, error) {
 	ctx, cancel := context.WithTimeout(context.Background(), callTimeout)
@@ -92,9 +92,9 @@ func (c *cluster) tryPut(at int, req *pb.PutRequest) (*pb.PutResponse, error) {
 	return c.KV(at).Put(ctx, req)
 }
 
-// patiently retries a call, like the client library, while replicas appear down or time out, as
+// withRetries retries a call, like the client library, while replicas appear down or time out, as
 // they can on a busy machine. Writes carry a request ID, so they apply once.
-func patiently[Req, Resp any](call func(int, Req) (Resp, error), at int, req Req) (Resp, error) {
+func withRetries[Req, Resp any](call func(int, Req) (Resp, error), at int, req Req) (Resp, error) {
 	for end := time.Now().Add(callTimeout); ; time.Sleep(20 * time.Millisecond) {
 		resp, err := call(at, req)
 		code := status.Code(err)
@@ -118,7 +118,7 @@ func (c *cluster) put(at int, req *pb.PutRequest) *pb.PutResponse {
 		req = proto.CloneOf(req)
 		req.RequestId = requestID()
 	}
-	resp, err := patiently(c.tryPut, at, req)
+	resp, err := withRetries(c.tryPut, at, req)
 	if err != nil {
 		c.t.Fatalf("put %q at %s: %v", req.GetKey().GetPartitionKey(), c.Name(at), err)
 	}
@@ -133,7 +133,7 @@ func (c *cluster) tryGet(at int, req *pb.GetRequest) (*pb.GetResponse, error) {
 
 func (c *cluster) get(at int, req *pb.GetRequest) *pb.GetResponse {
 	c.t.Helper()
-	resp, err := patiently(c.tryGet, at, req)
+	resp, err := withRetries(c.tryGet, at, req)
 	if err != nil {
 		c.t.Fatalf("get %q at %s: %v", req.GetKey().GetPartitionKey(), c.Name(at), err)
 	}
@@ -169,7 +169,7 @@ func (c *cluster) createBucket(b *pb.Bucket) {
 	c.t.Helper()
 	ctx, cancel := context.WithTimeout(context.Background(), callTimeout)
 	defer cancel()
-	_, err := patiently(func(at int, req *pb.CreateBucketRequest) (*pb.CreateBucketResponse, error) {
+	_, err := withRetries(func(at int, req *pb.CreateBucketRequest) (*pb.CreateBucketResponse, error) {
 		return c.Admin(at).CreateBucket(ctx, req)
 	}, 0, &pb.CreateBucketRequest{Bucket: b})
 	if err != nil {
@@ -184,7 +184,7 @@ func (c *cluster) createBucket(b *pb.Bucket) {
 
 func (c *cluster) alterBucket(req *pb.AlterBucketRequest) {
 	c.t.Helper()
-	_, err := patiently(func(at int, req *pb.AlterBucketRequest) (*pb.AlterBucketResponse, error) {
+	_, err := withRetries(func(at int, req *pb.AlterBucketRequest) (*pb.AlterBucketResponse, error) {
 		ctx, cancel := context.WithTimeout(context.Background(), callTimeout)
 		defer cancel()
 		return c.Admin(at).AlterBucket(ctx, req)

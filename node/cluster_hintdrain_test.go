@@ -11,11 +11,11 @@ import (
 	pb "github.com/starling-db/starling/proto/starling/v1"
 )
 
-// TestSettled restarts a node that has missed writes while hinted handoff is slow. The node is
+// TestReadyzSettled restarts a node that has missed writes while hinted handoff is slow. The node is
 // ready long before its hints have drained.
-func TestSettled(t *testing.T) {
-	c := besideOthers(t, testcluster.Options{Nodes: 3, Configure: func(_ int, cfg *config.Config) { cfg.HintRate = 100 << 10 }})
-	if code, said := c.ask(1, "/readyz?settled"); code != http.StatusOK {
+func TestReadyzSettled(t *testing.T) {
+	c := newParallelCluster(t, testcluster.Options{Nodes: 3, Configure: func(_ int, cfg *config.Config) { cfg.HintRate = 100 << 10 }})
+	if code, said := c.httpGet(1, "/readyz?settled"); code != http.StatusOK {
 		t.Errorf("a node that has missed nothing says %d, %s", code, said)
 	}
 	c.Stop(1)
@@ -24,14 +24,14 @@ func TestSettled(t *testing.T) {
 	}
 	c.Start(1)
 	c.WaitReady()
-	code, said := c.ask(1, "/readyz?settled")
+	code, said := c.httpGet(1, "/readyz?settled")
 	if code != http.StatusServiceUnavailable || !strings.Contains(said, "still holds") {
 		t.Errorf("while others keep writes for it, it says %d, %s", code, said)
 	}
-	if code, said := c.ask(1, "/readyz"); code != http.StatusOK {
+	if code, said := c.httpGet(1, "/readyz"); code != http.StatusOK {
 		t.Errorf("it takes requests, and says %d, %s", code, said)
 	}
-	c.Eventually("it is settled", func() bool { code, _ := c.ask(1, "/readyz?settled"); return code == http.StatusOK })
+	c.Eventually("it is settled", func() bool { code, _ := c.httpGet(1, "/readyz?settled"); return code == http.StatusOK })
 	s, _ := c.status(1, &pb.StatusRequest{})
 	for _, n := range s.GetNodes() {
 		if n.GetHintsWaiting() > 0 {
@@ -40,18 +40,18 @@ func TestSettled(t *testing.T) {
 	}
 }
 
-// TestConnected checks that /readyz?connected fails only if most members do not answer.
-func TestConnected(t *testing.T) {
-	c := besideOthers(t, testcluster.Options{Nodes: 3})
+// TestReadyzConnected checks that /readyz?connected fails only if most members do not answer.
+func TestReadyzConnected(t *testing.T) {
+	c := newParallelCluster(t, testcluster.Options{Nodes: 3})
 	c.Stop(2)
 	c.Eventually("two of three members suffice", func() bool {
-		code, _ := c.ask(0, "/readyz?connected")
+		code, _ := c.httpGet(0, "/readyz?connected")
 		return code == http.StatusOK
 	})
 	c.Stop(1)
 	c.Eventually("the isolated node is settled but not connected", func() bool {
-		settled, _ := c.ask(0, "/readyz?settled")
-		connected, body := c.ask(0, "/readyz?connected")
+		settled, _ := c.httpGet(0, "/readyz?settled")
+		connected, body := c.httpGet(0, "/readyz?connected")
 		return settled == http.StatusOK && connected == http.StatusServiceUnavailable &&
 			strings.Contains(body, "cannot reach most members")
 	})

@@ -13,8 +13,8 @@ type history struct {
 	mu sync.Mutex
 	// replaced maps each write to the writes that its causal context covered.
 	replaced map[int][]int
-	// firm holds the causally latest of the writes that were acknowledged or returned by a read.
-	firm []int
+	// mustObserve holds the causally latest of the writes that were acknowledged or returned by a read.
+	mustObserve []int
 	// shown holds the writes that a read has returned. refused holds the rejected writes, which no
 	// read may return.
 	shown, refused map[int]bool
@@ -35,7 +35,7 @@ func (h *history) begin(write int, replaces []int) {
 func (h *history) acknowledge(write int) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
-	h.settle(write)
+	h.markRequired(write)
 }
 
 // refuse records that a write was definitely not applied. It returns an error if a read has already
@@ -50,15 +50,15 @@ func (h *history) refuse(write int) error {
 	return nil
 }
 
-// demand returns the writes that a read starting now must reflect.
-func (h *history) demand() []int {
+// requiredWrites returns the writes that a read starting now must reflect.
+func (h *history) requiredWrites() []int {
 	h.mu.Lock()
 	defer h.mu.Unlock()
-	return slices.Clone(h.firm)
+	return slices.Clone(h.mustObserve)
 }
 
-// read checks a read's result against the writes that were required when it started.
-func (h *history) read(demanded, shown []int) error {
+// checkRead checks a read's result against the writes that were required when it started.
+func (h *history) checkRead(demanded, shown []int) error {
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	for _, write := range shown {
@@ -76,18 +76,18 @@ func (h *history) read(demanded, shown []int) error {
 		}
 	}
 	for _, write := range shown {
-		h.settle(write)
+		h.markRequired(write)
 	}
 	return nil
 }
 
-// settle requires every later read to reflect the write. The caller must hold h.mu.
-func (h *history) settle(write int) {
-	if slices.ContainsFunc(h.firm, func(other int) bool { return h.covers(other, write) }) {
+// markRequired requires every later read to reflect the write. The caller must hold h.mu.
+func (h *history) markRequired(write int) {
+	if slices.ContainsFunc(h.mustObserve, func(other int) bool { return h.covers(other, write) }) {
 		return
 	}
-	h.firm = slices.DeleteFunc(h.firm, func(other int) bool { return h.covers(write, other) })
-	h.firm = append(h.firm, write)
+	h.mustObserve = slices.DeleteFunc(h.mustObserve, func(other int) bool { return h.covers(write, other) })
+	h.mustObserve = append(h.mustObserve, write)
 }
 
 // covers reports whether a write equals another or causally follows it. Write numbers increase

@@ -20,8 +20,8 @@ import (
 // still find every item on every read path.
 func TestReadAtOneSkipsIncompleteOwner(t *testing.T) {
 	const late, items = 2, 300
-	c := besideOthers(t, testcluster.Options{ManualMoves: true, Configure: func(i int, cfg *config.Config) {
-		steady(i, cfg)
+	c := newParallelCluster(t, testcluster.Options{ManualMoves: true, Configure: func(i int, cfg *config.Config) {
+		waitForSlowReplicas(i, cfg)
 		fewPartitions(i, cfg)
 		if cfg.RepairInterval = 0; i == late {
 			cfg.TransferRate = 1
@@ -32,11 +32,11 @@ func TestReadAtOneSkipsIncompleteOwner(t *testing.T) {
 		c.put(0, &pb.PutRequest{Key: key(fmt.Sprint(i), ""), Value: []byte(value), Options: &pb.WriteOptions{W: all}})
 	}
 	genesis := c.Node(0).Ring()
-	joint, err := genesis.Begin(c.heavier(genesis.Base, c.ID(late)))
-	c.teach(0, joint, err)
-	c.Eventually("nothing stands in the way of the commit", func() bool { return len(c.Node(0).Blocked(t.Context())) == 0 })
+	joint, err := genesis.Begin(c.reweightLayout(genesis.Base, c.ID(late)))
+	c.propagateEpoch(0, joint, err)
+	c.Eventually("nothing stands in the way of the commit", func() bool { return len(c.Node(0).RebalanceBlockers(t.Context())) == 0 })
 	e, err := joint.Commit()
-	c.teach(0, e, err)
+	c.propagateEpoch(0, e, err)
 
 	var k *pb.ItemKey // an item that the slow node owns but has not yet streamed
 	for i := 0; k == nil; i++ {
@@ -51,25 +51,25 @@ func TestReadAtOneSkipsIncompleteOwner(t *testing.T) {
 		}
 	}
 	ofOne := &pb.ReadOptions{R: one}
-	if keys, _ := c.queried(late, &pb.QueryRequest{PartitionKey: k.GetPartitionKey(), Options: ofOne}); len(keys) != 1 {
+	if keys, _ := c.querySortKeys(late, &pb.QueryRequest{PartitionKey: k.GetPartitionKey(), Options: ofOne}); len(keys) != 1 {
 		t.Errorf("a query through the new owner finds %d items, want 1", len(keys))
 	}
-	own := c.ownRequest(late, "default", k)
-	if _, ok := c.own(late, own); !ok {
+	own := c.localReadRequest(late, "default", k)
+	if _, ok := c.localRead(late, own); !ok {
 		t.Error("the new owner does not answer a client that compares a majority")
 	}
-	c.refusesOwn(late, own, "that asks no other owner", func(r *pb.OwnRequest) { r.R, r.Owners = one, 1 })
+	c.wantLocalReadRejected(late, own, "that asks no other owner", func(r *pb.OwnRequest) { r.R, r.Owners = one, 1 })
 	if got := c.get(late, &pb.GetRequest{Key: k, Options: ofOne}); !slices.Equal(valuesOf(got.GetVersions()), []string{value}) {
 		t.Errorf("a get through the new owner finds %d versions, want 1", len(got.GetVersions()))
 	}
 
 	item := causal.ItemKey{Bucket: bucket, Partition: k.GetPartitionKey()}
-	if read, scan, err := c.Node(0).ToldIncomplete(t.Context(), c.ID(late), item); err != nil || !read || !scan {
+	if read, scan, err := c.Node(0).PeerReportsIncomplete(t.Context(), c.ID(late), item); err != nil || !read || !scan {
 		t.Errorf("the new owner tells another node that it is incomplete: in a read %t, in a range %t; %v", read, scan, err)
 	}
 	for _, owner := range e.Owners(e.PartitionOf(ring.TokenOf(bucket, item.Partition)), 3) {
 		c.Eventually("no other owner says that it is incomplete", func() bool {
-			read, _, err := c.Node(0).ToldIncomplete(t.Context(), owner, item)
+			read, _, err := c.Node(0).PeerReportsIncomplete(t.Context(), owner, item)
 			return err == nil && read == (owner == c.ID(late))
 		})
 	}
@@ -83,9 +83,9 @@ func TestReadAtOneSkipsIncompleteOwner(t *testing.T) {
 
 	c.Stop(late)
 	c.Configure(late, func(cfg *config.Config) { cfg.TransferRate = 0 })
-	c.bring(late)
+	c.startAndWaitReady(late)
 	c.EventuallyWithin(time.Minute, "the new owner says that it is complete", func() bool {
-		read, scan, err := c.Node(0).ToldIncomplete(t.Context(), c.ID(late), item)
+		read, scan, err := c.Node(0).PeerReportsIncomplete(t.Context(), c.ID(late), item)
 		return err == nil && !read && !scan
 	})
 }

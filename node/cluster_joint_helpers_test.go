@@ -17,12 +17,12 @@ const jointPartitions = 16
 
 func fewPartitions(_ int, cfg *config.Config) { cfg.Partitions = jointPartitions }
 
-// hear delivers an epoch to the given nodes, as gossip would.
-func (c *cluster) hear(e *ring.Epoch, nodes ...int) {
+// deliverEpoch delivers an epoch to the given nodes, as gossip would.
+func (c *cluster) deliverEpoch(e *ring.Epoch, nodes ...int) {
 	c.t.Helper()
 	for _, i := range nodes {
 		ctx, cancel := context.WithTimeout(context.Background(), callTimeout)
-		err := c.Node(i).Hear(ctx, e)
+		err := c.Node(i).DeliverEpoch(ctx, e)
 		cancel()
 		if err != nil {
 			c.t.Fatalf("%s hears of epoch %d: %v", c.Name(i), e.Number, err)
@@ -40,9 +40,9 @@ func (c *cluster) alive(but ...int) (out []int) {
 	return out
 }
 
-// leaving returns the joint epoch in which one node gives its partitions to the others. A factor
+// leaveEpoch returns the joint epoch in which one node gives its partitions to the others. A factor
 // above 1 also splits each partition.
-func (c *cluster) leaving(gone, cut int) *ring.Epoch {
+func (c *cluster) leaveEpoch(gone, cut int) *ring.Epoch {
 	c.t.Helper()
 	stable := c.Node(c.alive()[0]).Ring()
 	previous, version := stable.Base, stable.Base.Version()+1
@@ -67,9 +67,9 @@ func (c *cluster) leaving(gone, cut int) *ring.Epoch {
 	return joint
 }
 
-// moving returns count keys of the default bucket whose partitions change owners in e at N=3, or
+// keysByMovement returns count keys of the default bucket whose partitions change owners in e at N=3, or
 // keep their owners if moves is false.
-func (c *cluster) moving(e *ring.Epoch, moves bool, count int) (out []*pb.ItemKey) {
+func (c *cluster) keysByMovement(e *ring.Epoch, moves bool, count int) (out []*pb.ItemKey) {
 	bucket := c.bucket(c.alive()[0], "default").GetId()
 	for i := 0; len(out) < count; i++ {
 		k := key(fmt.Sprintf("moving-%v-%d", moves, i), "")
@@ -80,8 +80,8 @@ func (c *cluster) moving(e *ring.Epoch, moves bool, count int) (out []*pb.ItemKe
 	return out
 }
 
-// sides returns the owners of a key in the base layout and in the next layout.
-func (c *cluster) sides(e *ring.Epoch, bucket uint64, k *pb.ItemKey) (base, next []int) {
+// jointOwners returns the owners of a key in the base layout and in the next layout.
+func (c *cluster) jointOwners(e *ring.Epoch, bucket uint64, k *pb.ItemKey) (base, next []int) {
 	p := e.PartitionOf(ring.TokenOf(bucket, k.GetPartitionKey()))
 	for i := range c.Size() {
 		if slices.Contains(e.Owners(p, 3), c.ID(i)) {
@@ -106,8 +106,8 @@ func (c *cluster) wantQuorum(by int, k *pb.ItemKey, want string) {
 	}
 }
 
-// throughAll checks the value of each key with a strict quorum read through every running node.
-func (c *cluster) throughAll(want string, keys []*pb.ItemKey) {
+// wantQuorumOnAllNodes checks the value of each key with a strict quorum read through every running node.
+func (c *cluster) wantQuorumOnAllNodes(want string, keys []*pb.ItemKey) {
 	c.t.Helper()
 	for _, k := range keys {
 		for _, i := range c.alive() {
@@ -116,8 +116,8 @@ func (c *cluster) throughAll(want string, keys []*pb.ItemKey) {
 	}
 }
 
-// scansAll checks that a scan finds every key once.
-func (c *cluster) scansAll(e *ring.Epoch, keys []*pb.ItemKey) {
+// checkScanOnAllNodes checks that a scan finds every key once.
+func (c *cluster) checkScanOnAllNodes(e *ring.Epoch, keys []*pb.ItemKey) {
 	c.t.Helper()
 	for _, i := range c.alive() {
 		ctx, cancel := context.WithTimeout(context.Background(), callTimeout)

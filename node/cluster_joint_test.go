@@ -28,13 +28,13 @@ func TestNodesLearnEpochsFromRequests(t *testing.T) {
 		"the coordinator is late": {func(c *cluster, by int) []int { return c.alive(by) }},
 	} {
 		t.Run(name, func(t *testing.T) {
-			cl := besideOthers(t, testcluster.Options{ManualMoves: true, Configure: fewPartitions})
-			joint := cl.leaving(4, 1)
-			k := cl.moving(joint, true, 1)[0]
-			base, next := cl.sides(joint, cl.bucket(0, "default").GetId(), k)
+			cl := newParallelCluster(t, testcluster.Options{ManualMoves: true, Configure: fewPartitions})
+			joint := cl.leaveEpoch(4, 1)
+			k := cl.keysByMovement(joint, true, 1)[0]
+			base, next := cl.jointOwners(joint, cl.bucket(0, "default").GetId(), k)
 			by := base[0]
 			cl.put(by, &pb.PutRequest{Key: k, Value: []byte("before"), Options: &pb.WriteOptions{W: all}})
-			cl.hear(joint, c.hears(cl, by)...)
+			cl.deliverEpoch(joint, c.hears(cl, by)...)
 			cl.put(by, &pb.PutRequest{
 				Key: k, Value: []byte("in it"), Context: cl.get(by, &pb.GetRequest{Key: k, Options: strictRead}).GetContext(),
 				Options: &pb.WriteOptions{W: all, Mode: pb.QuorumMode_QUORUM_MODE_STRICT},
@@ -73,29 +73,29 @@ func TestRequestsDuringRebalance(t *testing.T) {
 		"committed, and a cut too": {2, (*ring.Epoch).Commit},
 	} {
 		t.Run(name, func(t *testing.T) {
-			c := besideOthers(t, testcluster.Options{ManualMoves: true, Configure: fewPartitions})
-			joint := c.leaving(4, m.cut)
-			keys := append(c.moving(joint, true, 12), c.moving(joint, false, 4)...)
+			c := newParallelCluster(t, testcluster.Options{ManualMoves: true, Configure: fewPartitions})
+			joint := c.leaveEpoch(4, m.cut)
+			keys := append(c.keysByMovement(joint, true, 12), c.keysByMovement(joint, false, 4)...)
 			before, since := keys[:6], keys[6:]
 			for i, k := range before {
 				c.put(i%c.Size(), &pb.PutRequest{Key: k, Value: []byte("before"), Options: &pb.WriteOptions{W: all}})
 			}
 			const late, down = 0, 3
-			c.lose(down)
-			c.hear(joint, c.alive(late)...)
+			c.crashAndWaitDead(down)
+			c.deliverEpoch(joint, c.alive(late)...)
 			for i, k := range since {
 				by := c.alive()[i%4]
 				c.put(by, &pb.PutRequest{Key: k, Value: []byte("since"), Options: strictWrite})
 			}
-			c.throughAll("before", before)
-			c.throughAll("since", since)
+			c.wantQuorumOnAllNodes("before", before)
+			c.wantQuorumOnAllNodes("since", since)
 			for i, k := range before[:3] { // overwrite old values using a read's context
 				by := c.alive()[i%4]
 				token := c.get(by, &pb.GetRequest{Key: k, Options: strictRead}).GetContext()
 				c.put(by, &pb.PutRequest{Key: k, Value: []byte("replaced"), Context: token, Options: strictWrite})
 			}
-			c.throughAll("replaced", before[:3])
-			c.scansAll(joint, keys)
+			c.wantQuorumOnAllNodes("replaced", before[:3])
+			c.checkScanOnAllNodes(joint, keys)
 
 			ended, err := m.end(joint)
 			if err != nil {
@@ -103,24 +103,24 @@ func TestRequestsDuringRebalance(t *testing.T) {
 			}
 			// No ranges were streamed, so the next owners are only certain to have items that were
 			// written, or read at quorum, since the rebalance began.
-			c.hear(ended, c.alive(late)...)
-			c.throughAll("since", since)
-			c.throughAll("replaced", before[:3])
-			c.throughAll("before", before[3:])
+			c.deliverEpoch(ended, c.alive(late)...)
+			c.wantQuorumOnAllNodes("since", since)
+			c.wantQuorumOnAllNodes("replaced", before[:3])
+			c.wantQuorumOnAllNodes("before", before[3:])
 			for i, k := range since {
 				by := c.alive()[i%4]
 				token := c.get(by, &pb.GetRequest{Key: k, Options: strictRead}).GetContext()
 				c.put(by, &pb.PutRequest{Key: k, Value: []byte("after"), Context: token, Options: strictWrite})
 			}
-			c.throughAll("after", since)
-			c.bring(down)
+			c.wantQuorumOnAllNodes("after", since)
+			c.startAndWaitReady(down)
 			c.Eventually("all nodes have the epoch that ended the move", func() bool {
 				return !slices.ContainsFunc(c.alive(), func(i int) bool { return c.Node(i).Ring().Number != ended.Number })
 			})
-			c.throughAll("after", since)
-			c.drained()
-			c.throughAll("after", since)
-			c.scansAll(ended, keys)
+			c.wantQuorumOnAllNodes("after", since)
+			c.waitHintsDrained()
+			c.wantQuorumOnAllNodes("after", since)
+			c.checkScanOnAllNodes(ended, keys)
 		})
 	}
 }
@@ -133,14 +133,14 @@ func TestHintsFollowRebalance(t *testing.T) {
 	for name, back := range map[string]bool{"the owner of the past stays away": false, "it comes back": true} {
 		t.Run(name, func(t *testing.T) {
 			const gone = 4
-			c := besideOthers(t, testcluster.Options{ManualMoves: true, Configure: func(i int, cfg *config.Config) {
+			c := newParallelCluster(t, testcluster.Options{ManualMoves: true, Configure: func(i int, cfg *config.Config) {
 				fewPartitions(i, cfg)
-				steady(i, cfg)
+				waitForSlowReplicas(i, cfg)
 			}})
 			bucket := c.bucket(0, "default").GetId()
-			joint := c.leaving(gone, 1)
-			keys := c.moving(joint, true, 8)
-			c.lose(gone)
+			joint := c.leaveEpoch(gone, 1)
+			keys := c.keysByMovement(joint, true, 8)
+			c.crashAndWaitDead(gone)
 			for i, k := range keys {
 				resp := c.put(i%4, &pb.PutRequest{Key: k, Value: []byte("v"), Options: &pb.WriteOptions{W: all}})
 				if resp.GetFallbacks() != 1 {
@@ -150,22 +150,22 @@ func TestHintsFollowRebalance(t *testing.T) {
 			if c.hints(0) < len(keys) {
 				t.Fatalf("%d hints", c.hints(0))
 			}
-			c.hear(joint, c.alive()...)
+			c.deliverEpoch(joint, c.alive()...)
 			ended, err := joint.Commit()
 			if err != nil {
 				t.Fatal(err)
 			}
-			c.hear(ended, c.alive()...)
+			c.deliverEpoch(ended, c.alive()...)
 			if back {
-				c.bring(gone)
+				c.startAndWaitReady(gone)
 			}
-			c.drained()
+			c.waitHintsDrained()
 			c.stopAll()
 			for _, k := range keys {
-				_, next := c.sides(joint, bucket, k)
+				_, next := c.jointOwners(joint, bucket, k)
 				held := 0
 				for _, i := range next {
-					if state, _ := c.stored(i, bucket, k); len(state.Versions) == 1 {
+					if state, _ := c.storedState(i, bucket, k); len(state.Versions) == 1 {
 						held++
 					}
 				}
@@ -178,28 +178,28 @@ func TestHintsFollowRebalance(t *testing.T) {
 }
 
 // A stale ring view, on a client or a node, costs only an extra forwarding hop.
-func TestOldViewsCostAForward(t *testing.T) {
+func TestStaleRingViewIsForwarded(t *testing.T) {
 	long.Test(t)
 	const gone = 4
 	c := newCluster(t, testcluster.Options{ManualMoves: true, Configure: fewPartitions})
 	bucket := c.bucket(0, "default").GetId()
-	joint := c.leaving(gone, 1)
+	joint := c.leaveEpoch(gone, 1)
 	committed, err := joint.Commit()
 	if err != nil {
 		t.Fatal(err)
 	}
-	keys := c.moving(joint, true, 12)
+	keys := c.keysByMovement(joint, true, 12)
 	// A client's stale ring names a former owner, which learns of the change during the first
 	// write. Another node with a stale ring also forwards a write to that owner.
 	const late = 0
-	c.hear(joint, c.alive(gone, late)...)
-	c.hear(committed, c.alive(gone, late)...)
+	c.deliverEpoch(joint, c.alive(gone, late)...)
+	c.deliverEpoch(committed, c.alive(gone, late)...)
 	for i, k := range keys {
 		c.put([]int{gone, late}[i%2], &pb.PutRequest{Key: k, Value: []byte("v"), Options: strictWrite})
 	}
-	c.throughAll("v", keys)
+	c.wantQuorumOnAllNodes("v", keys)
 	for _, k := range keys {
-		_, next := c.sides(joint, bucket, k)
+		_, next := c.jointOwners(joint, bucket, k)
 		if slices.Contains(next, gone) {
 			t.Fatalf("%q has not moved away from %s", k.GetPartitionKey(), c.Name(gone))
 		}
@@ -208,13 +208,13 @@ func TestOldViewsCostAForward(t *testing.T) {
 
 // A node whose stale ring names only a former owner learns the new epoch from that node's rejection
 // and finds the current owner.
-func TestAnOldViewOfTheOnlyOwner(t *testing.T) {
+func TestStaleRingViewWithSingleOwner(t *testing.T) {
 	long.Test(t)
 	const gone, late = 4, 0
 	c := newCluster(t, testcluster.Options{ManualMoves: true, Configure: fewPartitions})
 	c.createBucket(&pb.Bucket{Name: "single", N: 1})
 	bucket := c.bucket(0, "single").GetId()
-	joint := c.leaving(gone, 1)
+	joint := c.leaveEpoch(gone, 1)
 	committed, err := joint.Commit()
 	if err != nil {
 		t.Fatal(err)
@@ -226,8 +226,8 @@ func TestAnOldViewOfTheOnlyOwner(t *testing.T) {
 			k = key(numbered("single", i), "")
 		}
 	}
-	c.hear(joint, c.alive(late)...)
-	c.hear(committed, c.alive(late)...)
+	c.deliverEpoch(joint, c.alive(late)...)
+	c.deliverEpoch(committed, c.alive(late)...)
 	c.put(late, &pb.PutRequest{Bucket: "single", Key: k, Value: []byte("v"), Options: strictWrite})
 	if have := c.Node(late).Ring().Number; have != committed.Number {
 		t.Errorf("%s has epoch %d", c.Name(late), have)
@@ -237,13 +237,13 @@ func TestAnOldViewOfTheOnlyOwner(t *testing.T) {
 
 // A former owner rejects a hint sent with an old epoch, because the data would be stranded there.
 // It also rejects a hint with a nonexistent epoch, without affecting other requests.
-func TestHintsOfThePastAreRefused(t *testing.T) {
+func TestStaleEpochHintsAreRejected(t *testing.T) {
 	long.Test(t)
 	const gone = 4
 	c := newCluster(t, testcluster.Options{ManualMoves: true, Configure: fewPartitions})
 	bucket := c.bucket(0, "default").GetId()
-	joint := c.leaving(gone, 1)
-	moves, stays := c.moving(joint, true, 1)[0], c.moving(joint, false, 1)[0]
+	joint := c.leaveEpoch(gone, 1)
+	moves, stays := c.keysByMovement(joint, true, 1)[0], c.keysByMovement(joint, false, 1)[0]
 	send := func(to int, epoch uint64, k *pb.ItemKey) error {
 		ctx, cancel := context.WithTimeout(context.Background(), callTimeout)
 		defer cancel()
@@ -251,14 +251,14 @@ func TestHintsOfThePastAreRefused(t *testing.T) {
 		return c.Node(0).SendHint(ctx, c.ID(to), epoch, item, causal.State{})
 	}
 	owner := func(k *pb.ItemKey) int {
-		base, _ := c.sides(joint, bucket, k)
+		base, _ := c.jointOwners(joint, bucket, k)
 		return base[len(base)-1]
 	}
 	if err := send(owner(moves), 0, moves); err != nil {
 		t.Errorf("before the move: %v", err)
 	}
-	c.hear(joint, c.alive()...)
-	_, next := c.sides(joint, bucket, moves)
+	c.deliverEpoch(joint, c.alive()...)
+	_, next := c.jointOwners(joint, bucket, moves)
 	for _, to := range append(next, owner(moves)) {
 		if stale, ok := errors.AsType[*coordinator.StaleEpochError](send(to, 0, moves)); !ok ||
 			stale.Epoch != joint.Number || stale.Node != c.ID(to) {
@@ -283,15 +283,15 @@ func TestHintsOfThePastAreRefused(t *testing.T) {
 // rounds resume with only the eligible coordinators of each partition.
 func TestWatermarkRoundsWaitForRebalance(t *testing.T) {
 	long.Test(t)
-	c := besideOthers(t, testcluster.Options{ManualMoves: true, Configure: roundsOften})
+	c := newParallelCluster(t, testcluster.Options{ManualMoves: true, Configure: frequentWatermarkRounds})
 	c.createBucket(&pb.Bucket{Name: "single", N: 1}) // two eligible coordinators per partition
 	for i := range 20 {
 		c.put(i%c.Size(), &pb.PutRequest{Key: key(numbered("item", i), ""), Value: []byte("x"), Options: &pb.WriteOptions{W: all}})
 	}
-	c.Eventually("each partition has had a round", func() bool { return c.figures("round_partitions_total") >= 2*roundPartitions })
-	joint := c.leaving(4, 1)
-	c.hear(joint, c.alive()...)
-	raised := c.figures("round_partitions_total")
+	c.Eventually("each partition has had a round", func() bool { return c.metricSum("round_partitions_total") >= 2*roundPartitions })
+	joint := c.leaveEpoch(4, 1)
+	c.deliverEpoch(joint, c.alive()...)
+	raised := c.metricSum("round_partitions_total")
 	floors := func() (highest causal.HLC) {
 		for _, i := range c.alive() {
 			for _, claim := range c.Node(i).Store().WatermarkStore().All() {
@@ -306,21 +306,21 @@ func TestWatermarkRoundsWaitForRebalance(t *testing.T) {
 	time.Sleep(11 * time.Second)
 	// Rounds that were in flight when the rebalance began may finish, but must not advance a low
 	// watermark.
-	if now := c.figures("round_partitions_total"); floors() != before || now > raised+2*roundPartitions {
+	if now := c.metricSum("round_partitions_total"); floors() != before || now > raised+2*roundPartitions {
 		t.Errorf("floors rose from %v to %v in a move; %v partitions had rounds", before, floors(), now-raised)
 	}
 	aborted, err := joint.Abort()
 	if err != nil {
 		t.Fatal(err)
 	}
-	c.hear(aborted, c.alive()...)
-	raised = c.figures("round_partitions_total")
+	c.deliverEpoch(aborted, c.alive()...)
+	raised = c.metricSum("round_partitions_total")
 	c.Eventually("rounds go on", func() bool {
-		return c.figures("round_partitions_total") >= raised+4*roundPartitions && floors() > before
+		return c.metricSum("round_partitions_total") >= raised+4*roundPartitions && floors() > before
 	})
-	c.lose(4)
-	raised = c.figures("round_partitions_total") // counts only the running nodes
+	c.crashAndWaitDead(4)
+	raised = c.metricSum("round_partitions_total") // counts only the running nodes
 	c.Eventually("rounds go on where n5 is no guardian", func() bool {
-		return c.figures("round_partitions_total") >= raised+2*roundPartitions
+		return c.metricSum("round_partitions_total") >= raised+2*roundPartitions
 	})
 }

@@ -35,11 +35,11 @@ func (c *cluster) status(at int, req *pb.StatusRequest) (*pb.StatusResponse, map
 // probe returns the response of a node's /readyz endpoint.
 func (c *cluster) probe(i int) (code int, body string) {
 	c.t.Helper()
-	return c.ask(i, "/readyz")
+	return c.httpGet(i, "/readyz")
 }
 
-// ask sends a GET request for path to a node's HTTP port.
-func (c *cluster) ask(i int, path string) (code int, body string) {
+// httpGet sends a GET request for path to a node's HTTP port.
+func (c *cluster) httpGet(i int, path string) (code int, body string) {
 	c.t.Helper()
 	resp, err := http.Get("http://" + c.HTTPAddr(i) + path)
 	if err != nil {
@@ -59,7 +59,7 @@ func (c *cluster) ask(i int, path string) (code int, body string) {
 // rounds or is queried.
 func TestLagNamesTheStoppedNode(t *testing.T) {
 	long.Test(t)
-	c := besideOthers(t, testcluster.Options{Nodes: 5, Configure: func(_ int, cfg *config.Config) {
+	c := newParallelCluster(t, testcluster.Options{Nodes: 5, Configure: func(_ int, cfg *config.Config) {
 		cfg.RepairInterval, cfg.LagWarn = time.Second, 100*time.Millisecond
 	}})
 	const stopped = 3
@@ -83,14 +83,14 @@ func TestLagNamesTheStoppedNode(t *testing.T) {
 	c.Stop(stopped)
 	for i := range c.Size() {
 		if i != stopped {
-			c.Eventually(c.Name(i)+" hears why all others are yellow", func() bool { return c.blames(i, stopped) })
+			c.Eventually(c.Name(i)+" hears why all others are yellow", func() bool { return c.attributesLagTo(i, stopped) })
 		}
 	}
-	c.checkBlame(0, stopped)
+	c.checkLagReasons(0, stopped)
 }
 
-// blames reports whether node at shows every running node as yellow because of the stopped node.
-func (c *cluster) blames(at, stopped int) bool {
+// attributesLagTo reports whether node at shows every running node as yellow because of the stopped node.
+func (c *cluster) attributesLagTo(at, stopped int) bool {
 	_, nodes := c.status(at, &pb.StatusRequest{})
 	for i := range c.Size() {
 		lag := nodes[c.Name(i)].GetLag()
@@ -109,9 +109,9 @@ func (c *cluster) blames(at, stopped int) bool {
 	return true
 }
 
-// checkBlame checks that node at names the stopped node in its per-partition lag, its local status
+// checkLagReasons checks that node at names the stopped node in its per-partition lag, its local status
 // and /readyz.
-func (c *cluster) checkBlame(at, stopped int) {
+func (c *cluster) checkLagReasons(at, stopped int) {
 	c.t.Helper()
 	// On a busy machine, other nodes may also be marked dead temporarily.
 	c.Eventually("that node is the reason for each partition", func() bool {

@@ -23,15 +23,15 @@ func (c *cluster) changeItem(at int, req *pb.ChangeRequest) *pb.ChangeResponse {
 	if req.RequestId == nil {
 		req.RequestId = requestID()
 	}
-	resp, err := patiently(c.tryChange, at, req)
+	resp, err := withRetries(c.tryChange, at, req)
 	if err != nil || resp.GetRefused() != 0 {
 		c.t.Fatalf("change of %s in %s by %s: %v, %v", req.GetKey(), req.GetBucket(), c.Name(at), resp, err)
 	}
 	return resp
 }
 
-// votes delivers a Paxos message to a node's replica and fails the test unless the vote is granted.
-func (c *cluster) votes(at int, item causal.ItemKey, from uint64, m register.Message[causal.State]) {
+// mustVote delivers a Paxos message to a node's replica and fails the test unless the vote is granted.
+func (c *cluster) mustVote(at int, item causal.ItemKey, from uint64, m register.Message[causal.State]) {
 	c.t.Helper()
 	k := storage.Key{Bucket: item.Bucket, Token: uint64(ring.TokenOf(item.Bucket, item.Partition)), Partition: item.Partition}
 	a, commit, err := c.Node(at).StartVote(c.t.Context(),
@@ -45,11 +45,11 @@ func (c *cluster) votes(at int, item causal.ItemKey, from uint64, m register.Mes
 
 // A linearizable bucket is restored to a point in time. The archive must include writes that the
 // coordinator's own replica did not accept, and writes completed by a non-owner.
-func TestRestoreALinearBucket(t *testing.T) {
+func TestRestoreLinearizableBucket(t *testing.T) {
 	long.Test(t)
-	c := besideOthers(t, testcluster.Options{Configure: newArchive(t)})
-	c.archiving(true)
-	c.archived(0)
+	c := newParallelCluster(t, testcluster.Options{Configure: newArchive(t)})
+	c.setArchiving(true)
+	c.waitArchived(0)
 	c.createBucket(&pb.Bucket{Name: "stock", Conflict: pb.ConflictPolicy_CONFLICT_POLICY_LINEAR})
 	id := c.bucket(0, "stock").GetId()
 	want := map[string][]string{}
@@ -65,7 +65,7 @@ func TestRestoreALinearBucket(t *testing.T) {
 	refused := causal.ItemKey{Bucket: id, Partition: []byte("refused")}
 	owners, _ := c.Owners("stock", refused.Partition)
 	ahead := causal.Ballot{Number: uint64(causal.NewHLC(time.Now().Add(time.Hour).UnixMilli(), 0)), Actor: math.MaxUint64}
-	c.votes(owners[0], refused, 9, register.Message[causal.State]{Kind: register.Prepare, Ballot: ahead})
+	c.mustVote(owners[0], refused, 9, register.Message[causal.State]{Kind: register.Prepare, Ballot: ahead})
 	_, err := c.Node(owners[0]).Change(t.Context(), coordinator.ChangeRequest{
 		Item: refused, Group: 3, Change: coordinator.Change{Write: causal.Write{RequestID: causal.RequestID(requestID()), Value: []byte("by two")}},
 	})
@@ -76,12 +76,12 @@ func TestRestoreALinearBucket(t *testing.T) {
 	owners, others := c.Owners("stock", left.Partition)
 	now := causal.NewHLC(time.Now().UnixMilli(), 0)
 	b := causal.Ballot{Number: uint64(now), Actor: 9}
-	c.votes(owners[1], left, 9, register.Message[causal.State]{Kind: register.Accept, Ballot: b, Value: causal.State{Versions: []causal.Version{{
+	c.mustVote(owners[1], left, 9, register.Message[causal.State]{Kind: register.Accept, Ballot: b, Value: causal.State{Versions: []causal.Version{{
 		Dot: causal.Dot{Actor: 9, HLC: now}, RequestID: causal.RequestID(requestID()), Value: []byte("finished"),
 		Paxos: &causal.PaxosMeta{Ballot: b},
 	}}}})
 	c.Eventually("a node that is no owner finishes it", func() bool {
-		got, err := c.Node(others[0]).GetLatest(t.Context(), coordinator.GetRequest{Item: left, Group: 3})
+		got, err := c.Node(others[0]).ReadLinearizable(t.Context(), coordinator.GetRequest{Item: left, Group: 3})
 		must(t, err)
 		return len(got.State.Versions) == 1
 	})
@@ -92,20 +92,20 @@ func TestRestoreALinearBucket(t *testing.T) {
 	for i := range 10 {
 		c.changeItem(i%5, &pb.ChangeRequest{Bucket: "stock", Key: key(numbered("k", i), ""), Action: &pb.ChangeRequest_Delete{Delete: true}, Fence: 2000})
 	}
-	c.archived(2)
+	c.waitArchived(2)
 	for _, to := range []string{"noon", "again"} {
 		if to == "again" { // restore into an existing empty bucket
 			c.createBucket(&pb.Bucket{Name: to, Conflict: pb.ConflictPolicy_CONFLICT_POLICY_LINEAR})
 		}
-		c.restored(3, &pb.RestoreBucketRequest{Bucket: "stock", AtMs: at.UnixMilli(), To: to})
+		c.restoreAndWait(3, &pb.RestoreBucketRequest{Bucket: "stock", AtMs: at.UnixMilli(), To: to})
 		c.wantContents(4, to, want)
-		c.changesGoOn(to, resent)
+		c.checkWritesAfterRestore(to, resent)
 	}
 }
 
-// changesGoOn checks linearizable writes to a restored bucket. resent is a request that was first
+// checkWritesAfterRestore checks linearizable writes to a restored bucket. resent is a request that was first
 // sent before the restore.
-func (c *cluster) changesGoOn(bucket string, resent *pb.ChangeRequest) {
+func (c *cluster) checkWritesAfterRestore(bucket string, resent *pb.ChangeRequest) {
 	c.t.Helper()
 	if got := c.bucket(0, bucket).GetConflict(); got != pb.ConflictPolicy_CONFLICT_POLICY_LINEAR {
 		c.t.Errorf("%s is restored as %v", bucket, got)

@@ -10,22 +10,22 @@ import (
 
 // Once a read or a condition on one node finds a value expired, it is gone on all nodes, even those
 // whose clock is behind. The key can be reused immediately.
-func TestExpiryInALinearBucket(t *testing.T) {
-	c := besideOthers(t, testcluster.Options{Nodes: 3})
+func TestLinearizableBucketExpiry(t *testing.T) {
+	c := newParallelCluster(t, testcluster.Options{Nodes: 3})
 	const behind, late, life = 2, 400 * time.Millisecond, 300 * time.Millisecond
-	c.createLinear("line")
+	c.createLinearizableBucket("line")
 	c.SetClock(behind, -late)
 	defer c.SetClock(behind, 0)
 	lend := func(k string) {
 		t.Helper()
-		req := putting("line", k, "old")
+		req := linearizablePut("line", k, "old")
 		req.Ttl = ttl(life)
 		expires := time.UnixMilli(c.changeItem(0, req).GetExpiresAtMs())
 		time.Sleep(time.Until(expires) + time.Millisecond)
 	}
 	ifAbsent := func(at int, k string) {
 		t.Helper()
-		req := putting("line", k, "new")
+		req := linearizablePut("line", k, "new")
 		req.Condition = &pb.Condition{Is: &pb.Condition_Absent{Absent: true}}
 		c.changeItem(at, req)
 	}
@@ -37,7 +37,7 @@ func TestExpiryInALinearBucket(t *testing.T) {
 	c.wantLatest(0, "line", "read", "new")
 
 	lend("refused")
-	req := putting("line", "refused", "new")
+	req := linearizablePut("line", "refused", "new")
 	req.Condition = &pb.Condition{Is: &pb.Condition_Present{Present: true}}
 	if resp, err := c.tryChange(0, req); err != nil || resp.GetRefused() != pb.Reason_REASON_PRECONDITION_FAILED || resp.GetPresent() != nil {
 		t.Errorf("what has expired counts as present: %v, %v", resp, err)

@@ -11,12 +11,12 @@ import (
 	pb "github.com/starling-db/starling/proto/starling/v1"
 )
 
-func (c *cluster) createLinear(name string) {
+func (c *cluster) createLinearizableBucket(name string) {
 	c.t.Helper()
 	c.createBucket(&pb.Bucket{Name: name, Conflict: pb.ConflictPolicy_CONFLICT_POLICY_LINEAR})
 }
 
-func putting(bucket, k, value string) *pb.ChangeRequest {
+func linearizablePut(bucket, k, value string) *pb.ChangeRequest {
 	return &pb.ChangeRequest{Bucket: bucket, Key: key(k, ""), Action: &pb.ChangeRequest_Put{Put: []byte(value)}, RequestId: requestID()}
 }
 
@@ -32,40 +32,40 @@ func (c *cluster) wantLatest(at int, bucket, k string, want ...string) {
 
 // A linearizable write reports why it is rejected if the item would be too large or if most owners
 // have full disks. A single full disk is tolerated.
-func TestLimitsOfALinearBucket(t *testing.T) {
+func TestLinearizableBucketLimits(t *testing.T) {
 	const reserve, room, most = 64 << 20, 1 << 30, 16 << 20
-	c := besideOthers(t, testcluster.Options{Nodes: 3, Configure: func(_ int, cfg *config.Config) {
+	c := newParallelCluster(t, testcluster.Options{Nodes: 3, Configure: func(_ int, cfg *config.Config) {
 		cfg.DiskReserve, cfg.MaxStateBytes, cfg.MaxValueBytes = reserve, most, most
 	}})
 	for i := range 3 {
 		c.SetDiskFree(i, room)
 	}
 	c.stopAll()
-	c.bring(rangeOf(3)...)
-	c.createLinear("line")
-	c.changeItem(0, putting("line", "k", "small"))
-	_, err := c.tryChange(1, putting("line", "k", string(bytes.Repeat([]byte("x"), most))))
+	c.startAndWaitReady(rangeOf(3)...)
+	c.createLinearizableBucket("line")
+	c.changeItem(0, linearizablePut("line", "k", "small"))
+	_, err := c.tryChange(1, linearizablePut("line", "k", string(bytes.Repeat([]byte("x"), most))))
 	wantReason(t, "an item that gets too large", err, pb.Reason_REASON_VALUE_TOO_LARGE)
 	_, err = c.tryPut(1, &pb.PutRequest{Bucket: "line", Key: key("k", ""), Value: bytes.Repeat([]byte("x"), most), RequestId: requestID()})
 	wantReason(t, "a put that makes it too large", err, pb.Reason_REASON_VALUE_TOO_LARGE)
 	c.wantLatest(2, "line", "k", "small")
 
 	full := func(i int) func() bool {
-		return func() bool { return c.figure(i, "disk_full") > 0 }
+		return func() bool { return c.metricValue(i, "disk_full") > 0 }
 	}
 	c.SetDiskFree(0, reserve-1)
 	c.Eventually("the disk of n1 is full", full(0))
 	for i := range 3 {
-		c.changeItem(i, putting("line", "k", fmt.Sprint(i)))
+		c.changeItem(i, linearizablePut("line", "k", fmt.Sprint(i)))
 	}
 	c.SetDiskFree(1, reserve-1)
 	c.Eventually("the disk of n2 is full, too", full(1))
 	for i := range 3 {
-		_, err := c.tryChange(i, putting("line", "another", "x"))
+		_, err := c.tryChange(i, linearizablePut("line", "another", "x"))
 		wantReason(t, "a change with most disks full, by "+c.Name(i), err, pb.Reason_REASON_DISK_FULL)
 		c.wantLatest(i, "line", "k", "2")
 	}
 	// The last coordinator holds a prepared ballot, so it skips the prepare phase.
-	_, err = c.tryChange(2, putting("line", "k", "accepted by n3"))
+	_, err = c.tryChange(2, linearizablePut("line", "k", "accepted by n3"))
 	wantReason(t, "a change that one owner has accepted", err, pb.Reason_REASON_OUTCOME_UNKNOWN)
 }

@@ -12,8 +12,8 @@ import (
 	pb "github.com/starling-db/starling/proto/starling/v1"
 )
 
-func puttingIf(bucket, k, value, present string) *pb.ChangeRequest {
-	req := putting(bucket, k, value)
+func conditionalPut(bucket, k, value, present string) *pb.ChangeRequest {
+	req := linearizablePut(bucket, k, value)
 	req.Condition = &pb.Condition{Is: &pb.Condition_Value{Value: []byte(present)}}
 	return req
 }
@@ -21,7 +21,7 @@ func puttingIf(bucket, k, value, present string) *pb.ChangeRequest {
 // wantRejected sends a conditional write and fails the test unless its condition is false.
 func (c *cluster) wantRejected(at int, req *pb.ChangeRequest) {
 	c.t.Helper()
-	resp, err := patiently(c.tryChange, at, req)
+	resp, err := withRetries(c.tryChange, at, req)
 	if err != nil || resp.GetRefused() != pb.Reason_REASON_PRECONDITION_FAILED {
 		c.t.Fatalf("the conditional write of %s: %v, %v; want PRECONDITION_FAILED", req.GetKey(), resp, err)
 	}
@@ -36,39 +36,39 @@ func nextSecond() time.Time {
 
 // Neither a watch nor a restore shows a conditional write that was proposed and then rejected.
 func TestRejectedWriteIsNotWatchedOrRestored(t *testing.T) {
-	c := besideOthers(t, testcluster.Options{Nodes: 3, Configure: patient(newArchive(t))})
-	c.archiving(true)
-	c.archived(0)
-	c.createLinear("b")
+	c := newParallelCluster(t, testcluster.Options{Nodes: 3, Configure: withLongRequestTimeout(newArchive(t))})
+	c.setArchiving(true)
+	c.waitArchived(0)
+	c.createLinearizableBucket("b")
 	from := c.Client()
 	live := c.watch(from, "b", client.WatchOptions{})
 
 	// n1 keeps a prepared ballot while n2 overwrites the item, so n1 proposes on a stale value.
-	c.changeItem(0, putting("b", "stale", "first"))
-	c.changeItem(1, putting("b", "stale", "second"))
-	c.wantRejected(0, puttingIf("b", "stale", "rejected", "first"))
+	c.changeItem(0, linearizablePut("b", "stale", "first"))
+	c.changeItem(1, linearizablePut("b", "stale", "second"))
+	c.wantRejected(0, conditionalPut("b", "stale", "rejected", "first"))
 
 	// A proposal reaches only its coordinator's replica, and the client's retry is rejected in a
 	// later second. Until then the proposal has the highest ballot in the archive.
-	c.changeItem(0, putting("b", "late", "first"))
-	late := puttingIf("b", "late", "rejected", "first")
+	c.changeItem(0, linearizablePut("b", "late", "first"))
+	late := conditionalPut("b", "late", "rejected", "first")
 	item := causal.ItemKey{Bucket: c.bucket(0, "b").GetId(), Partition: []byte("late")}
 	live.stop() // it would complete the proposal
 	c.Isolate(0)
-	now, err := c.Node(0).Stamp()
+	now, err := c.Node(0).NextHLC()
 	must(t, err)
 	ballot := causal.Ballot{Number: uint64(now), Actor: 9}
 	write := causal.Write{RequestID: causal.RequestID(late.GetRequestId()), Value: []byte("rejected")}
 	proposal := causal.ApplyRegisterWrite(causal.State{}, causal.Dot{Actor: 9, HLC: now}, write, 0).WithBallot(ballot)
-	c.votes(0, item, 0, register.Message[causal.State]{Kind: register.Accept, Ballot: ballot, Value: proposal})
+	c.mustVote(0, item, 0, register.Message[causal.State]{Kind: register.Accept, Ballot: ballot, Value: proposal})
 	between := nextSecond()
-	c.changeItem(1, putting("b", "late", "second"))
+	c.changeItem(1, linearizablePut("b", "late", "second"))
 	late.Again = true
 	c.wantRejected(1, late)
 	c.Heal()
 
 	replay := c.watch(from, "b", client.WatchOptions{From: live.checkpoints()[0]})
-	replay.reaches(time.Now())
+	replay.waitCheckpointAfter(time.Now())
 	replay.stop()
 	if replay.seen["rejected"] || live.seen["rejected"] {
 		t.Error("a watch shows a rejected write")
@@ -76,31 +76,31 @@ func TestRejectedWriteIsNotWatchedOrRestored(t *testing.T) {
 	if got, want := replay.values(), map[string]string{"stale": "second", "late": "second"}; !maps.Equal(got, want) {
 		t.Errorf("the watch ends with %v, want %v", got, want)
 	}
-	c.archived(1)
-	c.restored(1, &pb.RestoreBucketRequest{Bucket: "b", AtMs: between.UnixMilli(), To: "between"})
+	c.waitArchived(1)
+	c.restoreAndWait(1, &pb.RestoreBucketRequest{Bucket: "b", AtMs: between.UnixMilli(), To: "between"})
 	c.wantContents(1, "between", map[string][]string{"stale": {"second"}, "late": {"first"}})
 }
 
 // A watch from the past shows each second's committed value of a linearizable item, not only the
 // current one.
-func TestWatchReplaysLinearHistory(t *testing.T) {
-	c := besideOthers(t, testcluster.Options{Nodes: 1, Configure: patient(newArchive(t))})
-	c.archiving(true)
-	c.archived(0)
-	c.createLinear("b")
+func TestWatchReplaysLinearizableHistory(t *testing.T) {
+	c := newParallelCluster(t, testcluster.Options{Nodes: 1, Configure: withLongRequestTimeout(newArchive(t))})
+	c.setArchiving(true)
+	c.waitArchived(0)
+	c.createLinearizableBucket("b")
 	start := nextSecond()
 	// A write that is decided in a later second than it was proposed in has no commit record.
 	var value string
 	for i, sameSecond := 0, false; !sameSecond; i++ {
 		value = numbered("v", i)
 		began := time.Now()
-		c.changeItem(0, putting("b", "k", value))
+		c.changeItem(0, linearizablePut("b", "k", value))
 		sameSecond = time.Now().Unix() == began.Unix()
 		nextSecond()
 	}
-	c.changeItem(0, putting("b", "k", "current"))
+	c.changeItem(0, linearizablePut("b", "k", "current"))
 	w := c.watch(c.Client(), "b", client.WatchOptions{From: start})
-	w.reaches(time.Now())
+	w.waitCheckpointAfter(time.Now())
 	w.stop()
 	if !w.seen[value] || w.values()["k"] != "current" {
 		t.Errorf("the watch shows %v, want %q and then the current value", w.seen, value)

@@ -15,23 +15,23 @@ import (
 	"github.com/starling-db/starling/test/long"
 )
 
-// tally maintains counters in a linearizable bucket and tracks their expected value.
-type tally struct {
+// counterWorkload maintains counters in a linearizable bucket and tracks their expected value.
+type counterWorkload struct {
 	*cluster
-	keys  []string
-	count int64
-	ahead time.Duration // clock offset of all nodes
+	keys        []string
+	count       int64
+	clockOffset time.Duration // clock offset of all nodes
 }
 
 // requestID returns a request ID whose timestamp matches the nodes' clocks.
-func (c *tally) requestID() []byte {
-	id, err := causal.NewRequestID(time.Now().Add(c.ahead).UnixMilli(), rand.Reader)
+func (c *counterWorkload) requestID() []byte {
+	id, err := causal.NewRequestID(time.Now().Add(c.clockOffset).UnixMilli(), rand.Reader)
 	must(c.t, err)
 	return id[:]
 }
 
 // add increments and verifies each counter, rotating through the running nodes.
-func (c *tally) add(when string) {
+func (c *counterWorkload) add(when string) {
 	c.t.Helper()
 	c.count++
 	alive := c.alive()
@@ -48,8 +48,8 @@ func (c *tally) add(when string) {
 	}
 }
 
-// held counts the replicas of the counters on running nodes, including tombstones.
-func (c *tally) held() (n int) {
+// countReplicas counts the replicas of the counters on running nodes, including tombstones.
+func (c *counterWorkload) countReplicas() (n int) {
 	id := c.bucket(c.alive()[0], "line").GetId()
 	for _, k := range c.keys {
 		for _, i := range c.alive() {
@@ -64,19 +64,19 @@ func (c *tally) held() (n int) {
 
 // Background maintenance must not disturb linearizable buckets: no write is lost or applied twice,
 // and every item remains writable.
-func TestUpkeepOfALinearBucket(t *testing.T) {
+func TestLinearizableBucketMaintenance(t *testing.T) {
 	long.Test(t)
-	base := besideOthers(t, testcluster.Options{Nodes: 3, SpareNodes: 2, Configure: func(_ int, cfg *config.Config) {
+	base := newParallelCluster(t, testcluster.Options{Nodes: 3, SpareNodes: 2, Configure: func(_ int, cfg *config.Config) {
 		cfg.RepairInterval, cfg.ScrubInterval, cfg.ScrubRate = time.Second, time.Second, 1<<30
 	}})
-	c := &tally{cluster: base}
+	c := &counterWorkload{cluster: base}
 	for i := range 20 {
 		c.keys = append(c.keys, numbered("k", i))
 	}
-	c.createLinear("line")
+	c.createLinearizableBucket("line")
 	c.add("at first")
 
-	c.joined(3, 4)
+	c.startSpareNodes(3, 4)
 	c.apply(1, c.cluster.change(pb.RingChange_KIND_ADD, 3), c.cluster.change(pb.RingChange_KIND_ADD, 4))
 	c.add("after two nodes have joined")
 	c.apply(2, &pb.RingChange{Kind: pb.RingChange_KIND_REPLICAS, Bucket: "line", N: 5})
@@ -85,11 +85,11 @@ func TestUpkeepOfALinearBucket(t *testing.T) {
 	c.Crash(1)
 	c.add("while an owner is away")
 	id := c.bucket(0, "line").GetId()
-	c.damage(1, id, key(c.keys[0], ""), key(c.keys[1], ""))
-	c.bring(1)
+	c.corruptItems(1, id, key(c.keys[0], ""), key(c.keys[1], ""))
+	c.startAndWaitReady(1)
 	c.add("when it is back, with damaged records")
-	c.Eventually("these are mended", func() bool { return c.scrubbed(1, "mended_total") == 2 && c.scrubbed(1, "waiting") == 0 })
-	c.Eventually("all copies are alike", func() bool { return c.unlike(c.alive()) == 0 })
+	c.Eventually("these are mended", func() bool { return c.scrubMetric(1, "mended_total") == 2 && c.scrubMetric(1, "waiting") == 0 })
+	c.Eventually("all copies are alike", func() bool { return c.countDifferences(c.alive()) == 0 })
 	c.add("then")
 
 	c.apply(2, c.cluster.change(pb.RingChange_KIND_LEAVE, 0), &pb.RingChange{Kind: pb.RingChange_KIND_REPLICAS, Bucket: "line", N: 3})
@@ -100,13 +100,13 @@ func TestUpkeepOfALinearBucket(t *testing.T) {
 	for _, k := range c.keys {
 		c.changeItem(2, &pb.ChangeRequest{Bucket: "line", Key: key(k, ""), Action: &pb.ChangeRequest_Delete{Delete: true}})
 	}
-	c.ahead = 10 * time.Minute
+	c.clockOffset = 10 * time.Minute
 	for i := 1; i < 5; i++ {
 		c.Stop(i)
-		c.SetClock(i, c.ahead)
+		c.SetClock(i, c.clockOffset)
 	}
-	c.bring(1, 2, 3, 4)
-	c.Eventually("the tombstones are purged", func() bool { return c.held() == 0 })
+	c.startAndWaitReady(1, 2, 3, 4)
+	c.Eventually("the tombstones are purged", func() bool { return c.countReplicas() == 0 })
 	c.count = 0
 	c.add("after the purge")
 }

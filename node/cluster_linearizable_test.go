@@ -18,7 +18,7 @@ import (
 // Clients increment one counter through all nodes while nodes crash and restart, and retry until
 // the outcome is known. Each increment must apply once and return a distinct value.
 func TestLinearizableWrites(t *testing.T) {
-	c := besideOthers(t, testcluster.Options{Nodes: 3})
+	c := newParallelCluster(t, testcluster.Options{Nodes: 3})
 	item := causal.ItemKey{Bucket: 4711, Partition: []byte("visits")}
 	var (
 		callers sync.WaitGroup
@@ -74,7 +74,7 @@ func TestLinearizableWrites(t *testing.T) {
 	stop.Store(true)
 	callers.Wait()
 	for i := range 3 {
-		got, err := c.Node(i).GetLatest(t.Context(), coordinator.GetRequest{Item: item, Group: 3})
+		got, err := c.Node(i).ReadLinearizable(t.Context(), coordinator.GetRequest{Item: item, Group: 3})
 		if err != nil {
 			t.Fatal(err)
 		}

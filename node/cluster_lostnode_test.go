@@ -29,7 +29,7 @@ func TestRemoveLostNode(t *testing.T) {
 		"writes at one": {[]*pb.Bucket{{Name: "pairs", N: 2, R: all, W: one}}, "starling cluster skip n4 --accept-loss"},
 	} {
 		t.Run(name, func(t *testing.T) {
-			c := besideOthers(t, testcluster.Options{Nodes: 4, Configure: fewPartitions})
+			c := newParallelCluster(t, testcluster.Options{Nodes: 4, Configure: fewPartitions})
 			for _, b := range tc.buckets {
 				c.createBucket(b)
 				var options *pb.WriteOptions
@@ -40,7 +40,7 @@ func TestRemoveLostNode(t *testing.T) {
 					c.put(0, &pb.PutRequest{Bucket: b.GetName(), Key: key(fmt.Sprint(i), ""), Value: fmt.Append(nil, i), Options: options})
 				}
 			}
-			c.lostForGood(3)
+			c.crashPermanently(3)
 			if err := c.stage(0, c.change(pb.RingChange_KIND_REMOVE, 3)); err != nil {
 				t.Fatal(err)
 			}
@@ -66,7 +66,7 @@ func TestRemoveLostNode(t *testing.T) {
 					t.Fatal(err)
 				}
 			}
-			c.moved(0, 2)
+			c.waitRebalanced(0, 2)
 			for _, b := range tc.buckets {
 				for i := range items {
 					got := c.get(i%3, &pb.GetRequest{Bucket: b.GetName(), Key: key(fmt.Sprint(i), "")})

@@ -24,7 +24,7 @@ const tinyMemoryLimit = 1 << 20
 // Under a memory limit, every kind of request for a large item needs a memory quota.
 func TestMemoryLimitCoversAllLargeRequests(t *testing.T) {
 	long.Test(t)
-	c := besideOthers(t, testcluster.Options{
+	c := newParallelCluster(t, testcluster.Options{
 		Nodes: 1, MemoryLimit: tinyMemoryLimit,
 		Configure: func(_ int, cfg *config.Config) { cfg.RequestTimeout = 4 * time.Second },
 	})
@@ -78,7 +78,7 @@ func TestMemoryLimitCoversAllLargeRequests(t *testing.T) {
 			return status.ErrorProto(frame.GetReplies()[0].GetError())
 		},
 	}
-	release := c.Node(0).TakeRoom(t)
+	release := c.Node(0).ExhaustMemoryQuota(t)
 	var wg sync.WaitGroup
 	for name, call := range calls {
 		wg.Go(func() { wantReason(t, name, call(t.Context()), pb.Reason_REASON_OVERLOADED) })
@@ -93,7 +93,7 @@ func TestMemoryLimitCoversAllLargeRequests(t *testing.T) {
 		}
 		cancel()
 	}
-	c.Node(0).TakeRoom(t)() // no request has leaked its quota
+	c.Node(0).ExhaustMemoryQuota(t)() // no request has leaked its quota
 }
 
 // Requests that do not declare their size are queued before they are received, and the queue is
@@ -101,7 +101,7 @@ func TestMemoryLimitCoversAllLargeRequests(t *testing.T) {
 // other.
 func TestMemoryLimitBoundsWaitingRequests(t *testing.T) {
 	long.Test(t)
-	c := besideOthers(t, testcluster.Options{Nodes: 2, MemoryLimit: tinyMemoryLimit, Configure: steady})
+	c := newParallelCluster(t, testcluster.Options{Nodes: 2, MemoryLimit: tinyMemoryLimit, Configure: waitForSlowReplicas})
 	bucket := &pb.Bucket{Name: "single", N: 1}
 	if _, err := c.Admin(0).CreateBucket(t.Context(), &pb.CreateBucketRequest{Bucket: bucket}); err != nil {
 		t.Fatal(err)
@@ -115,7 +115,7 @@ func TestMemoryLimitBoundsWaitingRequests(t *testing.T) {
 		_, err := c.KV(node).Put(ctx, &pb.PutRequest{Bucket: "single", Key: key(fmt.Sprint(node, i), ""), Value: value})
 		results <- err
 	}
-	releases := []func(){c.Node(0).TakeRoom(t), c.Node(1).TakeRoom(t)}
+	releases := []func(){c.Node(0).ExhaustMemoryQuota(t), c.Node(1).ExhaustMemoryQuota(t)}
 	for i := range cap(results) {
 		go put(i%2, i)
 	}

@@ -19,7 +19,7 @@ import (
 // is not admitted in time fails as overloaded. Small requests never wait behind large ones.
 func TestLargeRequestsWaitForMemoryQuota(t *testing.T) {
 	const size = 2 << 20
-	c := besideOthers(t, testcluster.Options{Nodes: 4, Configure: func(_ int, cfg *config.Config) {
+	c := newParallelCluster(t, testcluster.Options{Nodes: 4, Configure: func(_ int, cfg *config.Config) {
 		// Half of the request timeout is reserved for the reply.
 		cfg.MaxInFlightBytes, cfg.RequestTimeout = 16<<20, 4*time.Second
 	}})
@@ -59,7 +59,7 @@ func TestLargeRequestsWaitForMemoryQuota(t *testing.T) {
 	c.put(0, &pb.PutRequest{Key: large, Value: value})
 	owners, others := c.Owners("", large.GetPartitionKey())
 	for _, i := range []int{owners[0], others[0]} {
-		giveBack := c.Node(i).TakeRoom(t)
+		giveBack := c.Node(i).ExhaustMemoryQuota(t)
 		var wait sync.WaitGroup
 		for what, call := range calls {
 			wait.Go(func() { wantReason(t, what, call(t.Context(), i), pb.Reason_REASON_OVERLOADED) })
@@ -77,14 +77,14 @@ func TestLargeRequestsWaitForMemoryQuota(t *testing.T) {
 			}
 			cancel()
 		}
-		c.Node(i).TakeRoom(t)() // no request has leaked its quota
+		c.Node(i).ExhaustMemoryQuota(t)() // no request has leaked its quota
 	}
 }
 
 // While large requests hold the whole memory quota, small requests with large results return
 // partial results: a query stops before a large item, and a batch get omits the remainder.
 func TestSmallItemsNeedNoMemoryQuota(t *testing.T) {
-	c := besideOthers(t, testcluster.Options{Nodes: 3, Configure: func(_ int, cfg *config.Config) { cfg.MaxInFlightBytes = 16 << 20 }})
+	c := newParallelCluster(t, testcluster.Options{Nodes: 3, Configure: func(_ int, cfg *config.Config) { cfg.MaxInFlightBytes = 16 << 20 }})
 	const items, size = 30, 100 << 10
 	var keys []*pb.ItemKey
 	for i := range items {
@@ -92,7 +92,7 @@ func TestSmallItemsNeedNoMemoryQuota(t *testing.T) {
 		c.put(0, &pb.PutRequest{Key: keys[i], Value: bytes.Repeat([]byte("v"), size)})
 	}
 	c.put(0, &pb.PutRequest{Key: key("p", "20+"), Value: bytes.Repeat([]byte("v"), 2<<20)})
-	defer c.Node(0).TakeRoom(t)()
+	defer c.Node(0).ExhaustMemoryQuota(t)()
 	found, token := 0, []byte(nil)
 	for found < 21 {
 		page, err := c.KV(0).Query(t.Context(), &pb.QueryRequest{PartitionKey: []byte("p"), PageToken: token})
@@ -120,7 +120,7 @@ func TestSmallItemsNeedNoMemoryQuota(t *testing.T) {
 }
 
 func TestWaitChangeReservesMemoryForLargeItems(t *testing.T) {
-	c := besideOthers(t, testcluster.Options{
+	c := newParallelCluster(t, testcluster.Options{
 		Nodes: 1, MemoryLimit: tinyMemoryLimit,
 		Configure: func(_ int, cfg *config.Config) { cfg.RequestTimeout = 4 * time.Second },
 	})
@@ -131,12 +131,12 @@ func TestWaitChangeReservesMemoryForLargeItems(t *testing.T) {
 	c.put(0, &pb.PutRequest{Bucket: "plans", Key: key("large", ""), Value: make([]byte, 2<<20)})
 	request := &pb.WaitChangeRequest{Bucket: "plans", Key: key("large", "")}
 
-	release := c.Node(0).TakeRoom(t)
+	release := c.Node(0).ExhaustMemoryQuota(t)
 	_, err := c.KV(0).WaitChange(t.Context(), request)
 	wantReason(t, "WaitChange without free memory", err, pb.Reason_REASON_OVERLOADED)
 	release()
 	if reply, err := c.KV(0).WaitChange(t.Context(), request); !reply.GetPresentCut() {
 		t.Errorf("WaitChange returned %v, %v, want a version without its value", reply, err)
 	}
-	c.Node(0).TakeRoom(t)() // fails if a poll leaked its quota
+	c.Node(0).ExhaustMemoryQuota(t)() // fails if a poll leaked its quota
 }

@@ -18,12 +18,12 @@ import (
 // TestQueries compares queries and scans with an oracle, on a healthy cluster and with one node
 // down.
 func TestQueries(t *testing.T) {
-	c := besideOthers(t, testcluster.Options{Configure: steady})
+	c := newParallelCluster(t, testcluster.Options{Configure: waitForSlowReplicas})
 	rng := rand.New(rand.NewPCG(1, 1))
 	oracle := c.fillForQueries(rng)
 	check := func(what string) {
 		t.Run(what, func(t *testing.T) {
-			c := c.in(t)
+			c := c.forSubtest(t)
 			for partition, items := range oracle {
 				for range 25 {
 					c.checkQuery(rng, partition, items)
@@ -33,11 +33,11 @@ func TestQueries(t *testing.T) {
 		})
 	}
 	check("whole")
-	t.Run("tokens", func(t *testing.T) { pageTokens(c.in(t)) })
+	t.Run("tokens", func(t *testing.T) { pageTokens(c.forSubtest(t)) })
 	if testing.Short() {
 		return // the rest waits for the failure detector
 	}
-	c.lose(2)
+	c.crashAndWaitDead(2)
 	check("one node down")
 	for partition := range oracle {
 		for n := range 20 { // siblings and deletes that the lost node has not seen
@@ -53,7 +53,7 @@ func TestQueries(t *testing.T) {
 	c.Start(2) // hinted handoff runs concurrently with the queries
 	c.Eventually("the node serves again", func() bool { return c.reasonNotReady(2) == "" })
 	check("a node just back")
-	c.drained()
+	c.waitHintsDrained()
 	check("whole again")
 }
 
@@ -99,8 +99,8 @@ func (c *cluster) fillForQueries(rng *rand.Rand) map[string]map[string]string {
 	return oracle
 }
 
-// running returns a random running node.
-func (c *cluster) running(rng *rand.Rand) int {
+// randomRunningNode returns a random running node.
+func (c *cluster) randomRunningNode(rng *rand.Rand) int {
 	for {
 		if i := rng.IntN(c.Size()); c.Node(i) != nil {
 			return i
@@ -131,7 +131,7 @@ func (c *cluster) checkQuery(rng *rand.Rand, partition string, items map[string]
 	}
 	var got []string
 	for {
-		at := c.running(rng)
+		at := c.randomRunningNode(rng)
 		ctx, cancel := context.WithTimeout(context.Background(), callTimeout)
 		page, err := c.KV(at).Query(ctx, req)
 		cancel()
@@ -182,7 +182,7 @@ func (c *cluster) scanPiece(rng *rand.Rand, req *pb.ScanRequest, got map[string]
 	c.t.Helper()
 	ctx, cancel := context.WithTimeout(context.Background(), callTimeout)
 	defer cancel()
-	stream, err := c.KV(c.running(rng)).Scan(ctx, req)
+	stream, err := c.KV(c.randomRunningNode(rng)).Scan(ctx, req)
 	if err != nil {
 		c.t.Fatal(err)
 	}

@@ -27,7 +27,7 @@ func TestForwardToAStartingNode(t *testing.T) {
 	for range 10 { // on a busy machine the rejection may miss the deadline
 		c.Stop(owner)
 		c.Start(owner)
-		for err := c.tryToPut(k); err != nil; err = c.tryToPut(k) {
+		for err := c.putWithShortTimeout(k); err != nil; err = c.putWithShortTimeout(k) {
 			if strings.Contains(err.Error(), "waiting for the other members to become ready") {
 				return
 			}
@@ -36,8 +36,8 @@ func TestForwardToAStartingNode(t *testing.T) {
 	t.Error("no put was refused while the owner waited for others: what became of them is unknown")
 }
 
-// tryToPut sends a put whose timeout is shorter than a starting node's wait for its peers.
-func (c *cluster) tryToPut(k *pb.ItemKey) error {
+// putWithShortTimeout sends a put whose timeout is shorter than a starting node's wait for its peers.
+func (c *cluster) putWithShortTimeout(k *pb.ItemKey) error {
 	ctx, cancel := context.WithTimeout(c.t.Context(), 700*time.Millisecond)
 	defer cancel()
 	_, err := c.KV(0).Put(ctx, &pb.PutRequest{

@@ -15,7 +15,7 @@ import (
 	"github.com/starling-db/starling/test/long"
 )
 
-func (c *cluster) lostForGood(nodes ...int) {
+func (c *cluster) crashPermanently(nodes ...int) {
 	c.t.Helper()
 	for _, i := range nodes {
 		c.Crash(i)
@@ -36,7 +36,7 @@ func (c *cluster) lostForGood(nodes ...int) {
 // the rebalance until an operator skips it.
 func TestSkip(t *testing.T) {
 	long.Test(t)
-	c := besideOthers(t, testcluster.Options{Nodes: 4})
+	c := newParallelCluster(t, testcluster.Options{Nodes: 4})
 	c.createBucket(&pb.Bucket{Name: "all", N: 3, R: one, W: all})
 	for i := range 60 {
 		c.put(0, &pb.PutRequest{Bucket: "all", Key: key(fmt.Sprint(i), ""), Value: fmt.Append(nil, i)})
@@ -47,7 +47,7 @@ func TestSkip(t *testing.T) {
 		_, err := c.Admin(0).SkipNodes(ctx, &pb.SkipNodesRequest{Nodes: []string{c.Name(node)}})
 		return err
 	}
-	c.lostForGood(3)
+	c.crashPermanently(3)
 	wantReason(t, "nothing moves", skip(3), pb.Reason_REASON_RING_CHANGE)
 	if err := c.stage(1, c.change(pb.RingChange_KIND_REMOVE, 3)); err != nil {
 		t.Fatal(err)
@@ -68,7 +68,7 @@ func TestSkip(t *testing.T) {
 	if err := skip(3); err != nil {
 		t.Fatal(err)
 	}
-	c.moved(0, 2)
+	c.waitRebalanced(0, 2)
 	for i := range 60 {
 		c.want(i%3, "all", key(fmt.Sprint(i), ""), fmt.Sprint(i))
 	}
@@ -78,7 +78,7 @@ func TestSkip(t *testing.T) {
 // nor the rebuild can finish until an operator accepts the loss of the dead node's data.
 func TestSkipWhileAnotherRebuilds(t *testing.T) {
 	long.Test(t)
-	c := besideOthers(t, testcluster.Options{})
+	c := newParallelCluster(t, testcluster.Options{})
 	put := func(value string) {
 		for i := range 40 {
 			c.put(i%3, &pb.PutRequest{Key: key(fmt.Sprint("item-", i), ""), Value: []byte(value), Options: &pb.WriteOptions{W: all}})
@@ -87,13 +87,13 @@ func TestSkipWhileAnotherRebuilds(t *testing.T) {
 	put("old")
 	c.Stop(1)
 	putBack := c.SnapshotDisk(1)
-	c.bring(1)
+	c.startAndWaitReady(1)
 	put("new")
 	c.Eventually("the others have heard of n2's clock", func() bool {
-		return !slices.ContainsFunc([]int{0, 2, 4}, func(i int) bool { return !c.Node(i).Heard(c.Node(1)) })
+		return !slices.ContainsFunc([]int{0, 2, 4}, func(i int) bool { return !c.Node(i).KnowsClockBoundOf(c.Node(1)) })
 	})
 	c.Stop(1)
-	c.lostForGood(3)
+	c.crashPermanently(3)
 	putBack()
 	c.Start(1)
 	c.Eventually("n2 finds its disk to be old", func() bool {
@@ -113,7 +113,7 @@ func TestSkipWhileAnotherRebuilds(t *testing.T) {
 	if _, err := c.Admin(0).SkipNodes(ctx, &pb.SkipNodesRequest{Nodes: []string{c.Name(3)}, AcceptLoss: true}); err != nil {
 		t.Fatal(err)
 	}
-	c.moved(0, 2)
+	c.waitRebalanced(0, 2)
 	c.Eventually("n2 has rebuilt its copies", func() bool { return strings.Contains(c.Log(1), "finished rebuilding replicas") })
 	for i := range 40 {
 		c.want(i%3, "", key(fmt.Sprint("item-", i), ""), "new", "old")
@@ -124,8 +124,8 @@ func TestSkipWhileAnotherRebuilds(t *testing.T) {
 // the cluster no longer waits for it.
 func TestRunningNodeDeclaredDead(t *testing.T) {
 	long.Test(t)
-	c := besideOthers(t, testcluster.Options{Nodes: 3})
-	if err := c.Node(0).GiveUp(t.Context(), c.ID(2)); err != nil {
+	c := newParallelCluster(t, testcluster.Options{Nodes: 3})
+	if err := c.Node(0).DeclarePeerDead(t.Context(), c.ID(2)); err != nil {
 		t.Fatal(err)
 	}
 	select {
@@ -142,7 +142,7 @@ func TestRunningNodeDeclaredDead(t *testing.T) {
 // over their partitions, and reject a lost node that returns.
 func TestRecover(t *testing.T) {
 	long.Test(t)
-	c := besideOthers(t, testcluster.Options{})
+	c := newParallelCluster(t, testcluster.Options{})
 	for i := range 100 {
 		c.put(i%5, &pb.PutRequest{Key: key(fmt.Sprint("item-", i), ""), Value: fmt.Append(nil, i), Options: &pb.WriteOptions{W: all}})
 	}
@@ -160,10 +160,10 @@ func TestRecover(t *testing.T) {
 	}
 	_, err := recover(0, &pb.RecoverRequest{Survivors: []string{"n1", "n2"}})
 	wantReason(t, "others are alive", err, pb.Reason_REASON_RING_CHANGE)
-	c.lostForGood(4)
+	c.crashPermanently(4)
 	_, err = recover(0, &pb.RecoverRequest{Survivors: []string{"n1", "n2", "n3", "n4"}})
 	wantReason(t, "a majority is left", err, pb.Reason_REASON_RING_CHANGE)
-	c.lostForGood(2, 3)
+	c.crashPermanently(2, 3)
 	if err := c.stage(0, c.change(pb.RingChange_KIND_REMOVE, 4)); err != nil {
 		t.Fatal(err)
 	}
@@ -184,7 +184,7 @@ func TestRecover(t *testing.T) {
 		_, err := c.Admin(1).ApplyChanges(ctx, &pb.ApplyChangesRequest{})
 		return err == nil
 	})
-	c.moved(0, 2)
+	c.waitRebalanced(0, 2)
 	if members := c.Node(1).Ring().Base.Members(); len(members) != 2 {
 		t.Fatalf("%d members", len(members))
 	}

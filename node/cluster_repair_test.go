@@ -16,29 +16,29 @@ import (
 	"github.com/starling-db/starling/test/long"
 )
 
-// repaired sums an anti-entropy counter over all running nodes.
-func (c *cluster) repaired(name string) int {
+// repairMetricSum sums an anti-entropy counter over all running nodes.
+func (c *cluster) repairMetricSum(name string) int {
 	c.t.Helper()
 	sum := 0
 	for i := range c.Size() {
 		if c.Node(i) != nil {
-			sum += c.repairedBy(i, name)
+			sum += c.repairMetric(i, name)
 		}
 	}
 	return sum
 }
 
-// repairedBy returns an anti-entropy counter of one node.
-func (c *cluster) repairedBy(i int, name string) int {
+// repairMetric returns an anti-entropy counter of one node.
+func (c *cluster) repairMetric(i int, name string) int {
 	c.t.Helper()
-	return int(c.figure(i, "repair_"+name))
+	return int(c.metricValue(i, "repair_"+name))
 }
 
 // Two owners silently lose different items, and one also has wrong Merkle counts. Without reads or
 // hints, anti-entropy restores all items and then finds nothing more to repair.
 func TestReplicasAreRepairedWithoutReads(t *testing.T) {
 	long.Test(t)
-	c := besideOthers(t, testcluster.Options{Configure: func(_ int, cfg *config.Config) { cfg.RepairInterval = time.Second }})
+	c := newParallelCluster(t, testcluster.Options{Configure: func(_ int, cfg *config.Config) { cfg.RepairInterval = time.Second }})
 	const items = 200
 	keys := make([]*pb.ItemKey, items)
 	for i := range keys {
@@ -58,7 +58,7 @@ func TestReplicasAreRepairedWithoutReads(t *testing.T) {
 	}
 	var lost []copied
 	for _, i := range []int{1, 3} {
-		c.lose(i)
+		c.crashAndWaitDead(i)
 		s := c.Storage(i)
 		for j, k := range keys {
 			state, err := s.Get(context.Background(), stored(k))
@@ -76,7 +76,7 @@ func TestReplicasAreRepairedWithoutReads(t *testing.T) {
 		if err := s.Close(); err != nil {
 			t.Fatal(err)
 		}
-		c.bring(i)
+		c.startAndWaitReady(i)
 	}
 	if len(lost) < 20 {
 		t.Fatalf("only %d copies were lost", len(lost))
@@ -89,16 +89,16 @@ func TestReplicasAreRepairedWithoutReads(t *testing.T) {
 		})
 	})
 	again := func() {
-		exchanges := c.repaired("exchanges_total")
-		c.Eventually("everybody has compared again", func() bool { return c.repaired("exchanges_total") >= exchanges+30 })
+		exchanges := c.repairMetricSum("exchanges_total")
+		c.Eventually("everybody has compared again", func() bool { return c.repairMetricSum("exchanges_total") >= exchanges+30 })
 	}
 	again() // wait out the anti-entropy sessions that began before the last repair
-	settled := c.repaired("partitions_differed_total")
+	settled := c.repairMetricSum("partitions_differed_total")
 	again()
-	if now := c.repaired("partitions_differed_total"); now != settled {
+	if now := c.repairMetricSum("partitions_differed_total"); now != settled {
 		t.Errorf("%d partitions differed before, %d after all was mended", settled, now)
 	}
-	if n := c.repaired("items_refused_total"); n != 0 {
+	if n := c.repairMetricSum("items_refused_total"); n != 0 {
 		t.Errorf("%d items were refused", n)
 	}
 	copies := make([]int, items)

@@ -20,8 +20,8 @@ import (
 	"github.com/starling-db/starling/test/memcluster"
 )
 
-// onlyOnOwnersOf waits until each item of a bucket is stored on its n owners and on no other node.
-func (c *cluster) onlyOnOwnersOf(bucket *pb.Bucket, n int, keys []*pb.ItemKey) {
+// waitBucketOnlyOnOwners waits until each item of a bucket is stored on its n owners and on no other node.
+func (c *cluster) waitBucketOnlyOnOwners(bucket *pb.Bucket, n int, keys []*pb.ItemKey) {
 	c.t.Helper()
 	why := ""
 	defer func() {
@@ -51,13 +51,13 @@ func (c *cluster) onlyOnOwnersOf(bucket *pb.Bucket, n int, keys []*pb.ItemKey) {
 	})
 }
 
-// fewestCounts is the minimum number of writes to each counter.
-const fewestCounts = 20
+// minCounterWrites is the minimum number of writes to each counter.
+const minCounterWrites = 20
 
-// counting writes increasing numbers to one item and reads each back at strict quorum, varying the
+// runCounterWorkload writes increasing numbers to one item and reads each back at strict quorum, varying the
 // nodes. It returns an error on a stale read.
-func (c *cluster) counting(ctx context.Context, bucket string, k *pb.ItemKey, by int) (writes int, err error) {
-	for last := 0; ctx.Err() == nil || writes < fewestCounts; writes++ {
+func (c *cluster) runCounterWorkload(ctx context.Context, bucket string, k *pb.ItemKey, by int) (writes int, err error) {
+	for last := 0; ctx.Err() == nil || writes < minCounterWrites; writes++ {
 		at := c.alive()[(by+writes)%len(c.alive())]
 		_, err := c.tryPut(at, &pb.PutRequest{Bucket: bucket, Key: k, Value: fmt.Append(nil, writes+1), Options: strictWrite})
 		if err == nil {
@@ -80,7 +80,7 @@ func (c *cluster) counting(ctx context.Context, bucket string, k *pb.ItemKey, by
 	return writes, nil
 }
 
-func ofBucket(name string, n uint32) *pb.RingChange {
+func replicationChange(name string, n uint32) *pb.RingChange {
 	return &pb.RingChange{Kind: pb.RingChange_KIND_REPLICAS, Bucket: name, N: n}
 }
 
@@ -88,7 +88,7 @@ func ofBucket(name string, n uint32) *pb.RingChange {
 // unchanged. No strict read is stale, all owners have all data, and surplus replicas are dropped.
 func TestResizeBucket(t *testing.T) {
 	long.Test(t)
-	c := besideOthers(t, testcluster.Options{Nodes: 5})
+	c := newParallelCluster(t, testcluster.Options{Nodes: 5})
 	for _, name := range []string{"carts", "other"} {
 		c.createBucket(&pb.Bucket{Name: name, N: 3, Conflict: pb.ConflictPolicy_CONFLICT_POLICY_LWW})
 	}
@@ -107,7 +107,7 @@ func TestResizeBucket(t *testing.T) {
 	for i := range counts {
 		counters.Go(func() {
 			var err error
-			if counts[i], err = c.counting(ctx, "carts", key(fmt.Sprint("counter-", i), ""), i); err != nil {
+			if counts[i], err = c.runCounterWorkload(ctx, "carts", key(fmt.Sprint("counter-", i), ""), i); err != nil {
 				t.Error(err)
 			}
 		})
@@ -119,16 +119,16 @@ func TestResizeBucket(t *testing.T) {
 		for i := range c.Size() {
 			c.Eventually(fmt.Sprintf("%s has %d replicas at %s", carts.GetName(), n, c.Name(i)), func() bool { return c.bucket(i, "carts").GetN() == uint32(n) })
 		}
-		c.onlyOnOwnersOf(carts, n, keys)
-		c.onlyOnOwnersOf(other, 3, keys)
+		c.waitBucketOnlyOnOwners(carts, n, keys)
+		c.waitBucketOnlyOnOwners(other, 3, keys)
 		for i, k := range keys {
 			c.want(i%5, "carts", k, fmt.Sprint(i))
 		}
 	}
-	wantReason(t, "more replicas than nodes", c.applied(ofBucket("carts", 6)), pb.Reason_REASON_RING_CHANGE)
-	wantReason(t, "a bucket that is none", c.stage(0, ofBucket("none", 2)), pb.Reason_REASON_UNKNOWN_BUCKET)
+	wantReason(t, "more replicas than nodes", c.tryApply(replicationChange("carts", 6)), pb.Reason_REASON_RING_CHANGE)
+	wantReason(t, "a bucket that is none", c.stage(0, replicationChange("none", 2)), pb.Reason_REASON_UNKNOWN_BUCKET)
 	for _, n := range []int{5, 2} {
-		c.apply(n%5, ofBucket("carts", uint32(n)))
+		c.apply(n%5, replicationChange("carts", uint32(n)))
 		check(n)
 	}
 	stop()
@@ -140,7 +140,7 @@ func TestResizeBucket(t *testing.T) {
 // stale, the owners are correctly placed and have all data, and surplus replicas are dropped.
 func TestResizeByDatacenter(t *testing.T) {
 	long.Test(t)
-	c := besideOthers(t, testcluster.Options{Nodes: 6, Configure: func(i int, c *config.Config) {
+	c := newParallelCluster(t, testcluster.Options{Nodes: 6, Configure: func(i int, c *config.Config) {
 		c.Zone = []string{"eu/1", "us/1", "eu/2", "us/2", "eu/3", "us/3"}[i]
 	}})
 	c.createBucket(&pb.Bucket{Name: "carts", N: 3, Conflict: pb.ConflictPolicy_CONFLICT_POLICY_LWW})
@@ -155,7 +155,7 @@ func TestResizeByDatacenter(t *testing.T) {
 	var counters sync.WaitGroup
 	for i := range 3 {
 		counters.Go(func() {
-			if _, err := c.counting(ctx, "carts", key(fmt.Sprint("counter-", i), ""), i); err != nil {
+			if _, err := c.runCounterWorkload(ctx, "carts", key(fmt.Sprint("counter-", i), ""), i); err != nil {
 				t.Error(err)
 			}
 		})
@@ -163,7 +163,7 @@ func TestResizeByDatacenter(t *testing.T) {
 	defer counters.Wait()
 	defer stop()
 	by := func(n, eu, us uint32) *pb.RingChange {
-		change := ofBucket("carts", n)
+		change := replicationChange("carts", n)
 		change.Datacenters = make(map[string]uint32)
 		for name, n := range map[string]uint32{"eu": eu, "us": us} {
 			if n > 0 {
@@ -172,12 +172,12 @@ func TestResizeByDatacenter(t *testing.T) {
 		}
 		return change
 	}
-	wantReason(t, "more than there are nodes", c.applied(by(5, 4, 1)), pb.Reason_REASON_RING_CHANGE)
-	wantReason(t, "another sum", c.applied(by(4, 3, 2)), pb.Reason_REASON_RING_CHANGE)
+	wantReason(t, "more than there are nodes", c.tryApply(by(5, 4, 1)), pb.Reason_REASON_RING_CHANGE)
+	wantReason(t, "another sum", c.tryApply(by(4, 3, 2)), pb.Reason_REASON_RING_CHANGE)
 	for _, want := range []struct{ eu, us int }{{3, 2}, {0, 3}, {}} {
 		n, change := want.eu+want.us, by(0, uint32(want.eu), uint32(want.us))
 		if n == 0 {
-			n, change = 3, ofBucket("carts", 3)
+			n, change = 3, replicationChange("carts", 3)
 		}
 		c.apply(n, change)
 		for i := range c.Size() {
@@ -186,7 +186,7 @@ func TestResizeByDatacenter(t *testing.T) {
 				return b.GetN() == uint32(n) && b.GetDatacenters()["eu"] == uint32(want.eu) && b.GetDatacenters()["us"] == uint32(want.us)
 			})
 		}
-		c.onlyOnOwnersOf(carts, n, keys)
+		c.waitBucketOnlyOnOwners(carts, n, keys)
 		e := c.Node(0).Ring()
 		for p := range e.Partitions() {
 			for _, g := range e.Groups(p, e.Column(carts.GetId(), 3)) {
@@ -205,11 +205,11 @@ func TestResizeByDatacenter(t *testing.T) {
 // resurrected from another node.
 func TestResizeKeepsWatermarks(t *testing.T) {
 	long.Test(t)
-	c := besideOthers(t, testcluster.Options{Configure: roundsOften})
+	c := newParallelCluster(t, testcluster.Options{Configure: frequentWatermarkRounds})
 	for i := range 40 {
 		c.put(i%c.Size(), &pb.PutRequest{Key: key(fmt.Sprint("item-", i), ""), Value: []byte("x")})
 	}
-	c.Eventually("there are purge levels", func() bool { return c.figures("round_partitions_total") >= 4*roundPartitions })
+	c.Eventually("there are purge levels", func() bool { return c.metricSum("round_partitions_total") >= 4*roundPartitions })
 	had := make([][]storage.Watermarks, c.Size())
 	claimed := 0
 	for i := range had {
@@ -219,7 +219,7 @@ func TestResizeKeepsWatermarks(t *testing.T) {
 	if claimed < 2*roundPartitions {
 		t.Fatalf("only %d claims", claimed)
 	}
-	e := c.apply(0, ofBucket("default", 5))
+	e := c.apply(0, replicationChange("default", 5))
 	column := e.Column(c.bucket(0, "default").GetId(), 3)
 	if column <= ring.MaxReplicas {
 		t.Fatalf("the bucket has column %d", column)
@@ -254,15 +254,15 @@ func resizeWhileRebuilding(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	release := n.HoldClaims()
+	release := n.LockWatermarks()
 	var both sync.WaitGroup
 	both.Go(func() {
-		if err := n.Hear(t.Context(), begun); err != nil {
+		if err := n.DeliverEpoch(t.Context(), begun); err != nil {
 			t.Error(err)
 		}
 	})
 	synctest.Wait() // the new epoch waits for the lock
-	both.Go(n.RebuildAll)
+	both.Go(n.SimulateDiskRollback)
 	synctest.Wait() // the rollback handler waits behind it, with the partitions of the old epoch
 	release()
 	both.Wait()
@@ -275,8 +275,8 @@ func resizeWhileRebuilding(t *testing.T) {
 	}
 }
 
-// applied stages and applies a ring change, and withdraws it if it cannot be applied.
-func (c *cluster) applied(change *pb.RingChange) error {
+// tryApply stages and applies a ring change, and withdraws it if it cannot be applied.
+func (c *cluster) tryApply(change *pb.RingChange) error {
 	ctx, cancel := context.WithTimeout(context.Background(), callTimeout)
 	defer cancel()
 	if err := c.stage(0, change); err != nil {

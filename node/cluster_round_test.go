@@ -20,9 +20,9 @@ import (
 	"github.com/starling-db/starling/test/long"
 )
 
-// figure returns the value of one of a node's metrics. name omits the "starling_" prefix and
+// metricValue returns the value of one of a node's metrics. name omits the "starling_" prefix and
 // includes any labels.
-func (c *cluster) figure(i int, name string) float64 {
+func (c *cluster) metricValue(i int, name string) float64 {
 	c.t.Helper()
 	found := regexp.MustCompile(`(?m)^starling_` + regexp.QuoteMeta(name) + ` ([0-9.e+]+)$`).FindStringSubmatch(c.metrics(i))
 	if found == nil {
@@ -35,24 +35,24 @@ func (c *cluster) figure(i int, name string) float64 {
 	return v
 }
 
-func (c *cluster) figures(name string) (sum float64) {
+func (c *cluster) metricSum(name string) (sum float64) {
 	for i := range c.Size() {
 		if c.Node(i) != nil {
-			sum += c.figure(i, name)
+			sum += c.metricValue(i, name)
 		}
 	}
 	return sum
 }
 
-// claims returns the N=3 replica watermarks on a stopped node's disk, by partition.
-func (c *cluster) claims(i int) map[int]storage.Watermarks {
+// storedWatermarks returns the N=3 replica watermarks on a stopped node's disk, by partition.
+func (c *cluster) storedWatermarks(i int) map[int]storage.Watermarks {
 	c.t.Helper()
 	s := c.Storage(i)
 	defer s.Close()
-	return claimed(s)
+	return watermarksByPartition(s)
 }
 
-func claimed(s *storage.Store) map[int]storage.Watermarks {
+func watermarksByPartition(s *storage.Store) map[int]storage.Watermarks {
 	out := map[int]storage.Watermarks{}
 	for _, claim := range s.WatermarkStore().All() {
 		if claim.Group == 3 {
@@ -64,7 +64,7 @@ func claimed(s *storage.Store) map[int]storage.Watermarks {
 
 const roundPartitions = 32
 
-func roundsOften(_ int, cfg *config.Config) {
+func frequentWatermarkRounds(_ int, cfg *config.Config) {
 	cfg.RepairInterval = time.Second
 	cfg.RequestTimeout = 2 * time.Second
 	cfg.Partitions = roundPartitions
@@ -73,15 +73,15 @@ func roundsOften(_ int, cfg *config.Config) {
 // Low watermarks advance while all eligible coordinators are up, stall while one is down, and
 // resume when it returns.
 func TestRoundsAdvanceLowWatermarks(t *testing.T) {
-	c := besideOthers(t, testcluster.Options{Configure: roundsOften})
+	c := newParallelCluster(t, testcluster.Options{Configure: frequentWatermarkRounds})
 	for i := range 40 {
 		c.put(i%c.Size(), &pb.PutRequest{Bucket: "default", Key: key(fmt.Sprint("item-", i), ""), Value: []byte("x")})
 	}
 	// Each of the five nodes owns three fifths of the partitions, or one partition fewer.
 	c.EventuallyWithin(5*time.Minute, "each of n5's partitions has a floor",
-		func() bool { return len(claimed(c.Node(4).Store())) >= roundPartitions*3/5-1 })
-	c.lose(4)
-	floors := c.claims(4)
+		func() bool { return len(watermarksByPartition(c.Node(4).Store())) >= roundPartitions*3/5-1 })
+	c.crashAndWaitDead(4)
+	floors := c.storedWatermarks(4)
 	if len(floors) < roundPartitions*3/5-1 {
 		t.Errorf("%d partitions still have a floor", len(floors))
 	}
@@ -95,52 +95,52 @@ func TestRoundsAdvanceLowWatermarks(t *testing.T) {
 	}
 	failed := make([]float64, c.Size())
 	for _, i := range c.alive() {
-		failed[i] = c.figure(i, "round_partitions_failed_total")
+		failed[i] = c.metricValue(i, "round_partitions_failed_total")
 	}
 	// All five nodes are eligible coordinators of every partition. A node leads one round at a
 	// time, so once one of its rounds fails, those that began before the loss have ended.
 	for _, i := range c.alive() {
-		c.Eventually("a round of "+c.Name(i)+" comes to nothing", func() bool { return c.figure(i, "round_partitions_failed_total") > failed[i] })
+		c.Eventually("a round of "+c.Name(i)+" comes to nothing", func() bool { return c.metricValue(i, "round_partitions_failed_total") > failed[i] })
 	}
-	raised := c.figures("round_partitions_total")
+	raised := c.metricSum("round_partitions_total")
 	time.Sleep(3 * time.Second)
-	if now := c.figures("round_partitions_total"); now != raised {
+	if now := c.metricSum("round_partitions_total"); now != raised {
 		t.Errorf("%v partitions were raised without n5", now-raised)
 	}
-	c.bring(4)
-	c.Eventually("floors rise again", func() bool { return c.figures("round_partitions_total") >= raised+roundPartitions })
+	c.startAndWaitReady(4)
+	c.Eventually("floors rise again", func() bool { return c.metricSum("round_partitions_total") >= raised+roundPartitions })
 }
 
 // Until a node learned the current ring, it accepted writes under the previous one, whose other
 // replicas a round may not contact. It therefore closes no timestamp before that point.
 func TestClosedTimestampCoversCurrentRing(t *testing.T) {
 	long.Test(t)
-	c := besideOthers(t, testcluster.Options{ManualMoves: true, Configure: func(i int, cfg *config.Config) {
+	c := newParallelCluster(t, testcluster.Options{ManualMoves: true, Configure: func(i int, cfg *config.Config) {
 		fewPartitions(i, cfg)
 		cfg.RepairInterval = 0
 	}})
 	stamp := func() causal.HLC {
-		h, err := c.Node(0).Stamp()
+		h, err := c.Node(0).NextHLC()
 		if err != nil {
 			t.Fatal(err)
 		}
 		return h
 	}
-	if err := c.Node(0).Vouch(t.Context(), stamp()); err != nil {
+	if err := c.Node(0).CloseTimestampThrough(t.Context(), stamp()); err != nil {
 		t.Fatalf("at the first epoch: %v", err)
 	}
-	joint := c.leaving(4, 1)
-	c.hear(joint, 0)
+	joint := c.leaveEpoch(4, 1)
+	c.deliverEpoch(joint, 0)
 	before := stamp()
 	ended, err := joint.Commit()
 	if err != nil {
 		t.Fatal(err)
 	}
-	c.hear(ended, 0)
-	if err := c.Node(0).Vouch(t.Context(), before); err == nil || !strings.Contains(err.Error(), "watermark round because the ring changed too recently") {
+	c.deliverEpoch(ended, 0)
+	if err := c.Node(0).CloseTimestampThrough(t.Context(), before); err == nil || !strings.Contains(err.Error(), "watermark round because the ring changed too recently") {
 		t.Errorf("a time before the present ring: %v", err)
 	}
-	if err := c.Node(0).Vouch(t.Context(), stamp()); err != nil {
+	if err := c.Node(0).CloseTimestampThrough(t.Context(), stamp()); err != nil {
 		t.Errorf("a time since then: %v", err)
 	}
 }
@@ -149,13 +149,13 @@ func TestClosedTimestampCoversCurrentRing(t *testing.T) {
 // quorums until they are rebuilt, and no data is lost or misread meanwhile.
 func TestStaleCopyIsRebuilt(t *testing.T) {
 	long.Test(t)
-	c := besideOthers(t, testcluster.Options{Configure: roundsOften})
+	c := newParallelCluster(t, testcluster.Options{Configure: frequentWatermarkRounds})
 	const items = 60
 	for i := range items {
 		c.put(i%c.Size(), &pb.PutRequest{Bucket: "default", Key: key(fmt.Sprint("item-", i), ""), Value: fmt.Append(nil, i), Options: &pb.WriteOptions{W: all}})
 	}
-	c.Eventually("purge levels are there", func() bool { return c.figures("round_partitions_total") >= 4*roundPartitions })
-	c.lose(1)
+	c.Eventually("purge levels are there", func() bool { return c.metricSum("round_partitions_total") >= 4*roundPartitions })
+	c.crashAndWaitDead(1)
 	s := c.Storage(1)
 	var stale []storage.Watermarks
 	// Partitions where peers can detect that a low watermark of 1 is stale.
@@ -191,16 +191,16 @@ func TestStaleCopyIsRebuilt(t *testing.T) {
 	if err := s.Close(); err != nil {
 		t.Fatal(err)
 	}
-	c.bring(1)
+	c.startAndWaitReady(1)
 	for i := range items {
 		got := c.get(1, &pb.GetRequest{Bucket: "default", Key: key(fmt.Sprint("item-", i), ""), Options: &pb.ReadOptions{R: one}})
 		if len(got.GetVersions()) != 1 {
 			t.Errorf("item %d has %d versions", i, len(got.GetVersions()))
 		}
 	}
-	c.Eventually("everything is rebuilt", func() bool { return c.figure(1, "rebuilding_partitions") == 0 })
-	c.lose(1)
-	for p, claim := range c.claims(1) {
+	c.Eventually("everything is rebuilt", func() bool { return c.metricValue(1, "rebuilding_partitions") == 0 })
+	c.crashAndWaitDead(1)
+	for p, claim := range c.storedWatermarks(1) {
 		if claim.Rebuilding || claim.LowWatermark < 2 {
 			t.Errorf("partition %d: %+v", p, claim)
 		}
@@ -211,8 +211,8 @@ func TestStaleCopyIsRebuilt(t *testing.T) {
 // it closes a timestamp for none of them, but keeps running.
 func TestHintOfAnUnknownBucket(t *testing.T) {
 	long.Test(t)
-	c := besideOthers(t, testcluster.Options{Nodes: 3, Configure: roundsOften})
-	c.lose(1)
+	c := newParallelCluster(t, testcluster.Options{Nodes: 3, Configure: frequentWatermarkRounds})
+	c.crashAndWaitDead(1)
 	s := c.Storage(1)
 	clock := causal.NewClock(time.Now, time.Second, s.HLCBound())
 	clock.RaiseBound(causal.MaxHLC)
@@ -225,7 +225,7 @@ func TestHintOfAnUnknownBucket(t *testing.T) {
 	if err := errors.Join(errs[0], s.Close()); err != nil {
 		t.Fatal(err)
 	}
-	c.bring(1)
+	c.startAndWaitReady(1)
 	c.Eventually("rounds come to nothing for its sake", func() bool {
 		return strings.Contains(c.Log(0)+c.Log(1)+c.Log(2), c.Name(1)+" still holds undelivered hints for writes made before the anti-entropy watermark round")
 	})
@@ -234,11 +234,11 @@ func TestHintOfAnUnknownBucket(t *testing.T) {
 
 // With nothing to repair, a round sends less than 64 bytes in total per partition and pair of
 // owners.
-func TestQuietRoundsCostLittle(t *testing.T) {
+func TestIdleWatermarkRoundTraffic(t *testing.T) {
 	long.Test(t)
 	const partitions = 256 // more partitions amortize the per-message overhead
-	c := besideOthers(t, testcluster.Options{Configure: func(i int, cfg *config.Config) {
-		roundsOften(i, cfg)
+	c := newParallelCluster(t, testcluster.Options{Configure: func(i int, cfg *config.Config) {
+		frequentWatermarkRounds(i, cfg)
 		cfg.Partitions, cfg.RepairInterval = partitions, 8*time.Second
 	}})
 	for i := range 1000 {
@@ -247,20 +247,20 @@ func TestQuietRoundsCostLittle(t *testing.T) {
 		})
 	}
 	rounds := func(n float64, since float64) {
-		c.Eventually(fmt.Sprint(n, " rounds of each partition"), func() bool { return c.figures("round_partitions_total") >= since+n*partitions })
+		c.Eventually(fmt.Sprint(n, " rounds of each partition"), func() bool { return c.metricSum("round_partitions_total") >= since+n*partitions })
 	}
 	rounds(2, 0)
 	const pairs, want = 3, 64
-	begun, before := c.figures("round_partitions_total"), c.bulkBytes()
-	mended := c.figures("repair_items_fetched_total") + c.figures("repair_items_pushed_total")
+	begun, before := c.metricSum("round_partitions_total"), c.bulkBytes()
+	mended := c.metricSum("repair_items_fetched_total") + c.metricSum("repair_items_pushed_total")
 	rounds(3, begun)
-	bytes, raised := c.bulkBytes()-before, c.figures("round_partitions_total")-begun
+	bytes, raised := c.bulkBytes()-before, c.metricSum("round_partitions_total")-begun
 	each := bytes / raised / pairs
 	t.Logf("%.0f bytes for %.0f partitions: %.1f for each pair", bytes, raised, each)
 	if each >= want || bytes == 0 {
 		t.Errorf("a quiet round sends %.1f bytes for each partition and pair, want less than %d", each, want)
 	}
-	if now := c.figures("repair_items_fetched_total") + c.figures("repair_items_pushed_total"); now != mended {
+	if now := c.metricSum("repair_items_fetched_total") + c.metricSum("repair_items_pushed_total"); now != mended {
 		t.Errorf("%v items were mended", now-mended)
 	}
 }
@@ -268,14 +268,14 @@ func TestQuietRoundsCostLittle(t *testing.T) {
 // bulkBytes returns the total bytes sent and received on the bulk peer streams, which carry
 // background traffic.
 func (c *cluster) bulkBytes() float64 {
-	return c.figures(`peer_sent_bytes_total{stream="bulk"}`) + c.figures(`peer_received_bytes_total{stream="bulk"}`)
+	return c.metricSum(`peer_sent_bytes_total{stream="bulk"}`) + c.metricSum(`peer_received_bytes_total{stream="bulk"}`)
 }
 
 // One node's disk is rolled back during a full restart. No watermark reveals this yet, but the
 // other nodes remember how far its clock had advanced.
 func TestDiskRollbackAfterFullOutage(t *testing.T) {
 	long.Test(t)
-	c := besideOthers(t, testcluster.Options{Configure: func(_ int, cfg *config.Config) { cfg.RepairInterval = 0 }})
+	c := newParallelCluster(t, testcluster.Options{Configure: func(_ int, cfg *config.Config) { cfg.RepairInterval = 0 }})
 	all := []int{0, 1, 2, 3, 4}
 	put := func(value string) {
 		for i := range 20 {
@@ -285,14 +285,14 @@ func TestDiskRollbackAfterFullOutage(t *testing.T) {
 	put("old")
 	c.stopAll()
 	putBack := c.SnapshotDisk(1)
-	c.bring(all...)
+	c.startAndWaitReady(all...)
 	put("new")
 	c.Eventually("the others have heard of n2's clock", func() bool {
-		return !slices.ContainsFunc([]int{0, 2, 3, 4}, func(i int) bool { return !c.Node(i).Heard(c.Node(1)) })
+		return !slices.ContainsFunc([]int{0, 2, 3, 4}, func(i int) bool { return !c.Node(i).KnowsClockBoundOf(c.Node(1)) })
 	})
 	c.stopAll()
 	putBack()
-	c.bring(all...)
+	c.startAndWaitReady(all...)
 	c.Eventually("n2 finds its disk to be old", func() bool {
 		return strings.Contains(c.Log(1), "disk rollback detected")
 	})

@@ -42,7 +42,7 @@ func (c *cluster) restoreWithoutRestart() {
 	_, err := c.Admin(0).RestoreBucket(c.t.Context(), &pb.RestoreBucketRequest{Bucket: "carts", To: "restored", Apply: true})
 	must(c.t, err)
 	c.EventuallyWithin(10*testcluster.DefaultTimeout, "the bucket is restored", func() bool {
-		for _, r := range c.archive(0).GetRestores() {
+		for _, r := range c.describeArchive(0).GetRestores() {
 			if r.GetProblem() != "" {
 				c.t.Fatalf("the restore failed: %s", r.GetProblem())
 			}
@@ -55,8 +55,8 @@ func (c *cluster) restoreWithoutRestart() {
 func TestRestoreWithS3Faults(t *testing.T) {
 	server, configure := newFaultyArchive(t)
 	server.Inject(faultys3.OneIn(3, 1))
-	c := besideOthers(t, testcluster.Options{Nodes: 1, Configure: configure})
-	c.archiving(true)
+	c := newParallelCluster(t, testcluster.Options{Nodes: 1, Configure: configure})
+	c.setArchiving(true)
 	c.createBucket(&pb.Bucket{Name: "carts", N: 1})
 	want := map[string][]string{}
 	for i := range 50 {
@@ -64,7 +64,7 @@ func TestRestoreWithS3Faults(t *testing.T) {
 		want[k] = []string{rand.Text() + strings.Repeat(k, 100)}
 		c.put(0, &pb.PutRequest{Bucket: "carts", Key: key(k, ""), Value: []byte(want[k][0])})
 	}
-	c.archived(0)
+	c.waitArchived(0)
 	server.Inject(faultys3.OneIn(2, 2))
 	c.restoreWithoutRestart()
 	c.wantContents(0, "restored", want)
@@ -77,14 +77,14 @@ func TestRestoreWithS3Faults(t *testing.T) {
 func TestS3OutageIsReported(t *testing.T) {
 	long.Test(t)
 	server, configure := newFaultyArchive(t)
-	c := besideOthers(t, testcluster.Options{Nodes: 1, Configure: configure})
-	c.archiving(true)
-	c.archived(0)
+	c := newParallelCluster(t, testcluster.Options{Nodes: 1, Configure: configure})
+	c.setArchiving(true)
+	c.waitArchived(0)
 	server.Inject(func(*http.Request) faultys3.Fault { return faultys3.SlowDown })
 	defer server.Inject(nil)
 	c.put(0, &pb.PutRequest{Key: key("k", ""), Value: []byte("v")})
 	c.EventuallyWithin(25*time.Second, "the node reports the outage", func() bool {
-		return strings.Contains(c.archive(0).GetNodes()[0].GetProblem(), "SlowDown")
+		return strings.Contains(c.describeArchive(0).GetNodes()[0].GetProblem(), "SlowDown")
 	})
 }
 
@@ -92,7 +92,7 @@ func TestS3OutageIsReported(t *testing.T) {
 // failed or cut off. The two alternate in the order ABBA, each in a new cluster.
 func BenchmarkRestoreWithS3Faults(b *testing.B) {
 	server, configure := newFaultyArchive(b)
-	options := archiveAndStop(b, patient(configure))
+	options := archiveAndStop(b, withLongRequestTimeout(configure))
 	var took [2]time.Duration // without and with faults
 	var total faultys3.Counts
 	for run := range 4 * b.N {

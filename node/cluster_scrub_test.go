@@ -16,16 +16,16 @@ import (
 	"github.com/starling-db/starling/test/long"
 )
 
-// scrubbed returns one of a node's scrub metrics.
-func (c *cluster) scrubbed(at int, name string) int {
+// scrubMetric returns one of a node's scrub metrics.
+func (c *cluster) scrubMetric(at int, name string) int {
 	c.t.Helper()
-	return int(c.figure(at, "scrub_"+name))
+	return int(c.metricValue(at, "scrub_"+name))
 }
 
-// newScrubbed starts a cluster with anti-entropy disabled. If passes is set, nodes scrub
+// newScrubCluster starts a cluster with anti-entropy disabled. If passes is set, nodes scrub
 // continuously; otherwise they detect corruption only on reads.
-func newScrubbed(t *testing.T, passes bool) *cluster {
-	return besideOthers(t, testcluster.Options{Configure: func(_ int, cfg *config.Config) {
+func newScrubCluster(t *testing.T, passes bool) *cluster {
+	return newParallelCluster(t, testcluster.Options{Configure: func(_ int, cfg *config.Config) {
 		cfg.RepairInterval, cfg.ScrubInterval, cfg.ScrubRate = 0, time.Second, 1<<30
 		if !passes {
 			cfg.ScrubRate = 0
@@ -33,8 +33,8 @@ func newScrubbed(t *testing.T, passes bool) *cluster {
 	}})
 }
 
-// damage flips a bit of each item on a node that is down.
-func (c *cluster) damage(at int, bucket uint64, keys ...*pb.ItemKey) {
+// corruptItems flips a bit of each item on a node that is down.
+func (c *cluster) corruptItems(at int, bucket uint64, keys ...*pb.ItemKey) {
 	c.t.Helper()
 	s := c.Storage(at)
 	for _, k := range keys {
@@ -53,8 +53,8 @@ func (c *cluster) damage(at int, bucket uint64, keys ...*pb.ItemKey) {
 	}
 }
 
-// unlike returns the total number of differences between all pairs of the given nodes.
-func (c *cluster) unlike(nodes []int) (n uint64) {
+// countDifferences returns the total number of differences between all pairs of the given nodes.
+func (c *cluster) countDifferences(nodes []int) (n uint64) {
 	c.t.Helper()
 	ctx, cancel := context.WithTimeout(context.Background(), callTimeout)
 	defer cancel()
@@ -78,7 +78,7 @@ func (c *cluster) unlike(nodes []int) (n uint64) {
 // all replicas meanwhile return correct data or fail. Afterward all replicas are equal.
 func TestScrubRepairs(t *testing.T) {
 	long.Test(t)
-	c := newScrubbed(t, true)
+	c := newScrubCluster(t, true)
 	// The values are large enough to be stored separately from their keys after a restart.
 	valueOf := func(k *pb.ItemKey) string { return strings.Repeat(string(k.GetPartitionKey()), 100) }
 	var keys []*pb.ItemKey
@@ -94,7 +94,7 @@ func TestScrubRepairs(t *testing.T) {
 	}
 	id := c.bucket(0, "default").GetId()
 	c.Crash(1)
-	c.damage(1, id, keys...)
+	c.corruptItems(1, id, keys...)
 	c.Start(1)
 	watched := keys[0]
 	right := valueOf(watched)
@@ -103,43 +103,43 @@ func TestScrubRepairs(t *testing.T) {
 		if err == nil && !slices.Equal(valuesOf(got.GetVersions()), []string{right}) {
 			t.Errorf("read %q, want %s", valuesOf(got.GetVersions()), right)
 		}
-		return c.scrubbed(1, "mended_total") >= len(keys)
+		return c.scrubMetric(1, "mended_total") >= len(keys)
 	})
 	for _, k := range keys {
 		c.want(2, "default", k, valueOf(k))
 	}
-	if n := c.unlike([]int{0, 1, 2, 3, 4}); n != 0 {
+	if n := c.countDifferences([]int{0, 1, 2, 3, 4}); n != 0 {
 		t.Errorf("%d differences after all was mended", n)
 	}
-	passed := c.scrubbed(1, "records_total")
-	c.Eventually("passes go on and find nothing", func() bool { return c.scrubbed(1, "records_total") > passed+2*len(keys) })
+	passed := c.scrubMetric(1, "records_total")
+	c.Eventually("passes go on and find nothing", func() bool { return c.scrubMetric(1, "records_total") > passed+2*len(keys) })
 	for name, want := range map[string]int{"damaged_total": len(keys), "mended_total": len(keys), "waiting": 0} {
-		if got := c.scrubbed(1, name); got != want {
+		if got := c.scrubMetric(1, name); got != want {
 			t.Errorf("%s is %d, want %d", name, got, want)
 		}
 	}
 	c.SetClock(1, -time.Hour)
-	passed = c.scrubbed(1, "records_total")
-	c.Eventually("passes go on though the clock was set back", func() bool { return c.scrubbed(1, "records_total") > passed+2*len(keys) })
+	passed = c.scrubMetric(1, "records_total")
+	c.Eventually("passes go on though the clock was set back", func() bool { return c.scrubMetric(1, "records_total") > passed+2*len(keys) })
 }
 
 // While another owner is down, a corrupt item is excluded from quorums but still stores writes
 // coordinated by another owner, even after a restart. When the down owner returns, the versions
 // that only it held are preserved.
-func TestDamagedWhileAnOwnerIsAway(t *testing.T) {
+func TestCorruptionWhileOwnerIsDown(t *testing.T) {
 	long.Test(t)
-	c := newScrubbed(t, false)
+	c := newScrubCluster(t, false)
 	k := key("item", "")
 	owners, _ := c.Owners("default", k.GetPartitionKey())
 	hurt, away, third := owners[0], owners[1], owners[2]
 	strict := pb.QuorumMode_QUORUM_MODE_STRICT
 	c.put(0, &pb.PutRequest{Bucket: "default", Key: k, Value: []byte("first"), Options: &pb.WriteOptions{W: all}})
-	c.drained() // a hint for a slow owner would restore the item
+	c.waitHintsDrained() // a hint for a slow owner would restore the item
 	id := c.bucket(0, "default").GetId()
 	for _, i := range []int{hurt, third} {
 		c.Crash(i)
 	}
-	c.lose(away)
+	c.crashAndWaitDead(away)
 	s := c.Storage(third)
 	stored := storage.Key{Bucket: id, Token: uint64(ring.TokenOf(id, k.GetPartitionKey())), Partition: k.GetPartitionKey()}
 	if err := s.FaultInjector().InjectLoss(context.Background(), stored, false); err != nil {
@@ -148,8 +148,8 @@ func TestDamagedWhileAnOwnerIsAway(t *testing.T) {
 	if err := s.Close(); err != nil {
 		t.Fatal(err)
 	}
-	c.damage(hurt, id, k)
-	c.bring(hurt, third)
+	c.corruptItems(hurt, id, k)
+	c.startAndWaitReady(hurt, third)
 	noVote := func() {
 		t.Helper()
 		for _, at := range []int{hurt, third} {
@@ -160,7 +160,7 @@ func TestDamagedWhileAnOwnerIsAway(t *testing.T) {
 		}
 	}
 	noVote()
-	c.Eventually("the item waits", func() bool { return c.scrubbed(hurt, "waiting") == 1 })
+	c.Eventually("the item waits", func() bool { return c.scrubMetric(hurt, "waiting") == 1 })
 	noVote()
 	c.put(hurt, &pb.PutRequest{Bucket: "default", Key: k, Value: []byte("second"), Options: &pb.WriteOptions{W: replicas(2), Mode: strict}})
 	noVote()
@@ -169,30 +169,30 @@ func TestDamagedWhileAnOwnerIsAway(t *testing.T) {
 		t.Errorf("the one that has a vote says %q", valuesOf(got.GetVersions()))
 	}
 	c.Crash(hurt)
-	c.bring(hurt)
-	c.Eventually("the item waits after a restart", func() bool { return c.scrubbed(hurt, "waiting") == 1 })
+	c.startAndWaitReady(hurt)
+	c.Eventually("the item waits after a restart", func() bool { return c.scrubMetric(hurt, "waiting") == 1 })
 	noVote()
-	c.bring(away)
-	c.Eventually("it is mended", func() bool { return c.scrubbed(hurt, "mended_total") == 1 && c.scrubbed(hurt, "waiting") == 0 })
+	c.startAndWaitReady(away)
+	c.Eventually("it is mended", func() bool { return c.scrubMetric(hurt, "mended_total") == 1 && c.scrubMetric(hurt, "waiting") == 0 })
 	c.want(hurt, "default", k, "first", "second")
 	// A hint may be in flight.
-	c.Eventually("nobody differs", func() bool { return c.unlike(owners) == 0 })
+	c.Eventually("nobody differs", func() bool { return c.countDifferences(owners) == 0 })
 }
 
 // A corrupt item with no other replica cannot be repaired. It stays unreadable, and the node logs
 // why.
-func TestDamagedWithoutAnotherOwner(t *testing.T) {
+func TestCorruptionOfOnlyReplica(t *testing.T) {
 	long.Test(t)
-	c := newScrubbed(t, true)
+	c := newScrubCluster(t, true)
 	c.createBucket(&pb.Bucket{Name: "single", N: 1, R: replicas(1), W: replicas(1)})
 	k := key("item", "")
 	c.put(0, &pb.PutRequest{Bucket: "single", Key: k, Value: []byte("v")})
 	owners, _ := c.Owners("single", k.GetPartitionKey())
 	id := c.bucket(0, "single").GetId()
 	c.Crash(owners[0])
-	c.damage(owners[0], id, k)
-	c.bring(owners[0])
-	c.Eventually("it is found", func() bool { return c.scrubbed(owners[0], "waiting") == 1 })
+	c.corruptItems(owners[0], id, k)
+	c.startAndWaitReady(owners[0])
+	c.Eventually("it is found", func() bool { return c.scrubMetric(owners[0], "waiting") == 1 })
 	for at := range c.Size() {
 		if got, err := c.tryGet(at, &pb.GetRequest{Bucket: "single", Key: k}); err == nil {
 			t.Errorf("read %q through %s", valuesOf(got.GetVersions()), c.Name(at))
@@ -204,7 +204,7 @@ func TestDamagedWithoutAnotherOwner(t *testing.T) {
 }
 
 func TestFirstScrubOfAnEmptyStoreStartsAtOnce(t *testing.T) {
-	c := besideOthers(t, testcluster.Options{Nodes: 1})
+	c := newParallelCluster(t, testcluster.Options{Nodes: 1})
 	c.EventuallyWithin(50*time.Second, "the first pass ends before its usual delay of a minute", func() bool {
 		return strings.Contains(c.Log(0), "scrub finished")
 	})

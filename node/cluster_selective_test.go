@@ -26,7 +26,7 @@ func TestNodesIndexWhatTheyArchive(t *testing.T) {
 	long.Test(t)
 	configure, settings := newArchive(t), new(config.Config)
 	configure(0, settings)
-	c := besideOthers(t, testcluster.Options{Nodes: 3, Configure: configure})
+	c := newParallelCluster(t, testcluster.Options{Nodes: 3, Configure: configure})
 	c.createBucket(&pb.Bucket{Name: "small"})
 	const items = 200
 	write := func(prefix string) {
@@ -39,13 +39,13 @@ func TestNodesIndexWhatTheyArchive(t *testing.T) {
 		}
 	}
 	write("full")
-	c.archiving(true)
-	c.soon("every partition has a full backup", func() bool {
+	c.setArchiving(true)
+	c.eventuallyWithWrites("every partition has a full backup", func() bool {
 		_, err := c.Admin(0).RestoreBucket(t.Context(), &pb.RestoreBucketRequest{Bucket: "small", To: "plan"})
 		return err == nil
 	})
 	write("log")
-	c.archived(0)
+	c.waitArchived(0)
 
 	text, err := os.ReadFile(settings.ArchiveKey)
 	must(t, err)

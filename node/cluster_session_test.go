@@ -87,7 +87,7 @@ func (s *session) want(id uint64, reason pb.Reason) *pb.SessionReply {
 	return r
 }
 
-const fine = pb.Reason_REASON_UNSPECIFIED
+const reasonOK = pb.Reason_REASON_UNSPECIFIED
 
 // wantEnd drains the stream and checks that it ends with the given code and reason.
 func (s *session) wantEnd(code codes.Code, reason string) {
@@ -119,7 +119,7 @@ func deleteCall(id uint64, k string) *pb.SessionRequest {
 }
 
 func TestSessions(t *testing.T) {
-	c := besideOthers(t, testcluster.Options{Nodes: 3, Configure: steady})
+	c := newParallelCluster(t, testcluster.Options{Nodes: 3, Configure: waitForSlowReplicas})
 	for _, test := range []struct {
 		name string
 		run  func(c *cluster)
@@ -132,10 +132,10 @@ func TestSessions(t *testing.T) {
 		{"bad frames", sessionBadFrames},
 		{"large values", sessionLarge},
 		{"a client that does not read", sessionSlowReader},
-		{"a client that goes", sessionGone},
+		{"a client that goes", sessionClientDisconnect},
 	} {
 		t.Run(test.name, func(t *testing.T) {
-			test.run(c.in(t))
+			test.run(c.forSubtest(t))
 			c.Heal()
 		})
 	}
@@ -144,15 +144,15 @@ func TestSessions(t *testing.T) {
 func sessionCalls(c *cluster) {
 	s := c.session(0)
 	s.send(putCall(7, "calls", "v"))
-	if put := s.want(7, fine).GetPut(); put.GetAcknowledged() != 3 {
+	if put := s.want(7, reasonOK).GetPut(); put.GetAcknowledged() != 3 {
 		c.t.Errorf("%v", put)
 	}
 	s.send(getCall(8, "calls", all))
-	if got := s.want(8, fine).GetGet(); len(got.GetVersions()) != 1 || string(got.GetVersions()[0].GetValue()) != "v" {
+	if got := s.want(8, reasonOK).GetGet(); len(got.GetVersions()) != 1 || string(got.GetVersions()[0].GetValue()) != "v" {
 		c.t.Errorf("%v", got)
 	}
 	s.send(deleteCall(9, "calls"))
-	if s.want(9, fine).GetDelete() == nil {
+	if s.want(9, reasonOK).GetDelete() == nil {
 		c.t.Error("a delete is answered with something else")
 	}
 	// Each of many calls in one frame is answered exactly once.
@@ -239,8 +239,8 @@ func sessionErrors(c *cluster) {
 	}
 }
 
-// hangs isolates the node and sends a call that blocks while the partition lasts.
-func (c *cluster) hangs(s *session, at int, id uint64) {
+// sendBlockedCall isolates the node and sends a call that blocks while the partition lasts.
+func (c *cluster) sendBlockedCall(s *session, at int, id uint64) {
 	c.t.Helper()
 	c.Isolate(at)
 	s.send(getCall(id, "hangs", all))
@@ -249,11 +249,11 @@ func (c *cluster) hangs(s *session, at int, id uint64) {
 func sessionOrder(c *cluster) {
 	s := c.session(0)
 	s.send(putCall(1, "hangs", "v"))
-	s.want(1, fine)
-	c.hangs(s, 0, 2)
+	s.want(1, reasonOK)
+	c.sendBlockedCall(s, 0, 2)
 	for id := range uint64(20) {
 		s.send(getCall(10+id, "hangs", one))
-		s.want(10+id, fine)
+		s.want(10+id, reasonOK)
 	}
 	c.Heal()
 	if r := s.next(); r.GetId() != 2 {
@@ -282,7 +282,7 @@ func sessionDeadlines(c *cluster) {
 	c.WaitReady()
 	late.TimeoutUs = 1<<64 - 1
 	s.send(late)
-	s.want(1, fine)
+	s.want(1, reasonOK)
 }
 
 func sessionBadCalls(c *cluster) {
@@ -296,7 +296,7 @@ func sessionBadCalls(c *cluster) {
 	s.sendRaw(protowire.AppendBytes(protowire.AppendTag(nil, 1, protowire.BytesType), unknown))
 	s.want(2, pb.Reason_REASON_INVALID_ARGUMENT)
 	// The ID of an in-flight call is rejected, but can be reused once that call is answered.
-	c.hangs(s, 0, 3)
+	c.sendBlockedCall(s, 0, 3)
 	s.send(getCall(3, "other", one))
 	s.want(3, pb.Reason_REASON_INVALID_ARGUMENT)
 	c.Heal()
@@ -304,7 +304,7 @@ func sessionBadCalls(c *cluster) {
 		c.t.Errorf("%v", r)
 	}
 	s.send(getCall(3, "other", one))
-	s.want(3, fine)
+	s.want(3, reasonOK)
 }
 
 func sessionBadFrames(c *cluster) {
@@ -322,7 +322,7 @@ func sessionBadFrames(c *cluster) {
 	} {
 		s := c.session(2)
 		s.send(getCall(1, "k", one))
-		s.want(1, fine)
+		s.want(1, reasonOK)
 		s.sendRaw(frame)
 		_, err := s.Recv()
 		if status.Code(err) != codes.InvalidArgument || reasonOf(err) != "INVALID_ARGUMENT" {
@@ -336,7 +336,7 @@ func sessionLarge(c *cluster) {
 	s := c.session(0)
 	value := strings.Repeat("x", 3<<20)
 	s.send(putCall(1, "large", value))
-	s.want(1, fine)
+	s.want(1, reasonOK)
 	s.send(getCall(2, "large", quorum))
 	r := s.want(2, pb.Reason_REASON_VALUE_TOO_LARGE)
 	if by := infoOf(status.FromProto(r.GetError()).Err()).GetMetadata()["ask_again_by"]; by != "Get" {
@@ -389,28 +389,28 @@ func sessionSlowReader(c *cluster) {
 }
 
 // A client's in-flight calls are canceled when it disconnects.
-func sessionGone(c *cluster) {
+func sessionClientDisconnect(c *cluster) {
 	c.WaitReady()
 	s := c.session(0)
-	c.hangs(s, 0, 1)
+	c.sendBlockedCall(s, 0, 1)
 	s.send(getCall(2, "hangs", one))
-	s.want(2, fine)
+	s.want(2, reasonOK)
 	s.cancel()
 	s.wantEnd(codes.Canceled, "")
 }
 
 // A stopping node answers in-flight calls and rejects new ones with NOT_READY.
-func TestSessionOfANodeThatStops(t *testing.T) {
+func TestSessionDuringGracefulShutdown(t *testing.T) {
 	long.Test(t)
 	c := newCluster(t, testcluster.Options{Nodes: 3})
 	s, idle := c.session(0), c.session(0)
 	s.send(putCall(1, "hangs", "v"))
-	s.want(1, fine)
+	s.want(1, reasonOK)
 	idle.send(getCall(1, "k", one))
-	idle.want(1, fine)
-	c.hangs(s, 0, 2)
+	idle.want(1, reasonOK)
+	c.sendBlockedCall(s, 0, 2)
 	s.send(getCall(3, "hangs", one))
-	s.want(3, fine) // call 2 is now known to be in flight
+	s.want(3, reasonOK) // call 2 is now known to be in flight
 	stopped := make(chan struct{})
 	go func() {
 		defer close(stopped)
@@ -433,15 +433,15 @@ func TestSessionOfANodeThatStops(t *testing.T) {
 
 // At its shutdown deadline a node aborts in-flight calls. It must not report NOT_READY, which would
 // imply that they had no effect.
-func TestSessionOfANodeThatStopsInAHurry(t *testing.T) {
+func TestSessionAtShutdownDeadline(t *testing.T) {
 	long.Test(t)
 	c := newCluster(t, testcluster.Options{Nodes: 3})
 	s := c.session(0)
 	s.send(getCall(1, "k", one))
-	s.want(1, fine)
-	c.hangs(s, 0, 2)
+	s.want(1, reasonOK)
+	c.sendBlockedCall(s, 0, 2)
 	s.send(getCall(3, "hangs", one))
-	s.want(3, fine)
+	s.want(3, reasonOK)
 	ctx, cancel := context.WithTimeout(context.Background(), time.Millisecond)
 	defer cancel()
 	_ = c.Node(0).Close(ctx) // Close only returns an earlier fatal error, and there was none

@@ -104,7 +104,7 @@ func TestTouchAndBatchDelete(t *testing.T) {
 }
 
 // A client with gRPC's default 4 MiB limit can read every page, provided that each item fits.
-func TestPagesFitOtherClients(t *testing.T) {
+func TestPagesFitDefaultGRPCLimit(t *testing.T) {
 	const grpcDefault = 4 << 20
 	c := newCluster(t, testcluster.Options{Nodes: 1})
 	written := 0
@@ -152,9 +152,9 @@ func TestPagesFitOtherClients(t *testing.T) {
 
 // A query that finds only tombstones returns an empty page and a continuation token before its
 // deadline, so that it makes progress.
-func TestQueryBehindDeletedItems(t *testing.T) {
+func TestQueryProgressesPastTombstones(t *testing.T) {
 	long.Test(t)
-	c := besideOthers(t, testcluster.Options{Nodes: 3})
+	c := newParallelCluster(t, testcluster.Options{Nodes: 3})
 	cl, ctx := c.Client(), t.Context()
 	keys := make([]client.Key, 3000)
 	for i := range keys {

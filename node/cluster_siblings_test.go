@@ -16,22 +16,22 @@ import (
 
 // TestItems checks single-item semantics on a healthy cluster.
 func TestItems(t *testing.T) {
-	c := besideOthers(t, testcluster.Options{Configure: steady})
+	c := newParallelCluster(t, testcluster.Options{Configure: waitForSlowReplicas})
 	for _, test := range []struct {
 		name string
 		run  func(c *cluster)
 	}{
 		{"siblings in any order", siblingsInAnyOrder},
-		{"siblings at once", siblingsAtOnce},
-		{"siblings whose delivery is held back", siblingsHeldBack},
+		{"siblings at once", siblingsFromConcurrentPuts},
+		{"siblings whose delivery is held back", siblingsWithDelayedReplication},
 		{"context of a put", contextOfAPut},
 		{"context of a put that is repeated", contextOfARepeatedPut},
 		{"delete without a context", deleteWithoutContext},
-		{"delete beside an unseen write", deleteBesideUnseen},
+		{"delete beside an unseen write", deleteKeepsConcurrentWrite},
 		{"last write wins", lastWriteWins},
 		{"batches", batches},
 	} {
-		t.Run(test.name, func(t *testing.T) { test.run(c.in(t)) })
+		t.Run(test.name, func(t *testing.T) { test.run(c.forSubtest(t)) })
 	}
 }
 
@@ -53,7 +53,7 @@ func siblingsInAnyOrder(c *cluster) {
 	})
 }
 
-func siblingsAtOnce(c *cluster) {
+func siblingsFromConcurrentPuts(c *cluster) {
 	for round := range 10 {
 		k := key(numbered("at-once-", round), "")
 		errs := make(chan error, c.Size())
@@ -78,7 +78,7 @@ func siblingsAtOnce(c *cluster) {
 
 // Two owners each coordinate a write before receiving the other's. The test covers both arrival
 // orders at the third owner.
-func siblingsHeldBack(c *cluster) {
+func siblingsWithDelayedReplication(c *cluster) {
 	defer c.Heal()
 	for i, first := range []int{0, 1} {
 		k := key(numbered("held-", i), "")
@@ -135,7 +135,7 @@ func (c *cluster) delete(at int, req *pb.DeleteRequest) *pb.DeleteResponse {
 		req = proto.CloneOf(req)
 		req.RequestId = requestID()
 	}
-	resp, err := patiently(c.tryDelete, at, req)
+	resp, err := withRetries(c.tryDelete, at, req)
 	if err != nil {
 		c.t.Fatalf("delete %q at %s: %v", req.GetKey().GetPartitionKey(), c.Name(at), err)
 	}
@@ -161,7 +161,7 @@ func deleteWithoutContext(c *cluster) {
 }
 
 // A value that a delete's context does not cover survives as a sibling of the tombstone.
-func deleteBesideUnseen(c *cluster) {
+func deleteKeepsConcurrentWrite(c *cluster) {
 	k := key("delete-beside", "")
 	first := c.put(0, &pb.PutRequest{Key: k, Value: []byte("seen")})
 	c.put(1, &pb.PutRequest{Key: k, Value: []byte("unseen")})

@@ -17,8 +17,8 @@ import (
 // quota, and omits keys.
 func TestSlowRequests(t *testing.T) {
 	const slow, delay = 100 * time.Millisecond, 150 * time.Millisecond
-	c := besideOthers(t, testcluster.Options{Nodes: 4, Configure: func(i int, cfg *config.Config) {
-		steady(i, cfg)
+	c := newParallelCluster(t, testcluster.Options{Nodes: 4, Configure: func(i int, cfg *config.Config) {
+		waitForSlowReplicas(i, cfg)
 		cfg.SlowRequest, cfg.MaxInFlightBytes, cfg.RequestTimeout = slow, 16<<20, 4*time.Second
 		cfg.Hedge = config.Hedge{}
 	}})
@@ -55,12 +55,12 @@ func TestSlowRequests(t *testing.T) {
 	last(other, "put that is forwarded", func(r *pb.SlowRequest) bool {
 		return r.GetOp() == "put" && r.GetForwardedTo() != "" && strings.Contains(r.GetWaitedFor(), "(forwarded)") && r.GetToken() != 0
 	})
-	last(c.Index(c.slowAt(other).GetForwardedTo()), "put that another node forwarded", func(r *pb.SlowRequest) bool {
+	last(c.Index(c.lastSlowRequest(other).GetForwardedTo()), "put that another node forwarded", func(r *pb.SlowRequest) bool {
 		return r.GetOp() == "put" && r.GetForwarded() && r.GetExplain() != nil
 	})
 	c.Heal()
 
-	giveBack := c.Node(at).TakeRoom(t)
+	giveBack := c.Node(at).ExhaustMemoryQuota(t)
 	ctx, cancel := context.WithTimeout(t.Context(), time.Second)
 	defer cancel()
 	_, err := c.KV(at).Put(ctx, &pb.PutRequest{Key: k, Value: make([]byte, 2<<20), Context: []byte("*")})
@@ -86,8 +86,8 @@ func TestSlowRequests(t *testing.T) {
 	}
 }
 
-// slowAt returns a node's most recent slow request.
-func (c *cluster) slowAt(i int) *pb.SlowRequest {
+// lastSlowRequest returns a node's most recent slow request.
+func (c *cluster) lastSlowRequest(i int) *pb.SlowRequest {
 	reply, err := c.Admin(i).ListSlowRequests(c.t.Context(), &pb.ListSlowRequestsRequest{Local: true})
 	if err != nil || len(reply.GetRequests()) == 0 {
 		c.t.Fatalf("no slow request: %v", err)

@@ -26,8 +26,8 @@ func (c *cluster) task(at int, id string) (*pb.Task, error) {
 	return reply.GetTask(), err
 }
 
-// ended long-polls a node until the task ends, and returns its final state.
-func (c *cluster) ended(at int, id string) *pb.Task {
+// waitTask long-polls a node until the task ends, and returns its final state.
+func (c *cluster) waitTask(at int, id string) *pb.Task {
 	c.t.Helper()
 	ctx, cancel := context.WithTimeout(context.Background(), time.Minute)
 	defer cancel()
@@ -51,7 +51,7 @@ func (c *cluster) startRepair(at int, req *pb.StartRepairRequest) *pb.Task {
 	return reply.GetTask()
 }
 
-func figure(counters []*pb.TaskCounter, name string) *pb.TaskCounter {
+func taskCounter(counters []*pb.TaskCounter, name string) *pb.TaskCounter {
 	for _, k := range counters {
 		if k.GetName() == name {
 			return k
@@ -63,7 +63,7 @@ func figure(counters []*pb.TaskCounter, name string) *pb.TaskCounter {
 // A node silently loses items of two buckets. A repair of one bucket leaves the other alone, and a
 // repair of that node fixes the rest. The task is visible through any node.
 func TestRepairIsATask(t *testing.T) {
-	c := besideOthers(t, testcluster.Options{Nodes: 3, Configure: func(_ int, cfg *config.Config) { cfg.RepairInterval = 0 }})
+	c := newParallelCluster(t, testcluster.Options{Nodes: 3, Configure: func(_ int, cfg *config.Config) { cfg.RepairInterval = 0 }})
 	c.createBucket(&pb.Bucket{Name: "other"})
 	buckets := []string{"default", "other"}
 	const items = 10
@@ -73,7 +73,7 @@ func TestRepairIsATask(t *testing.T) {
 		}
 	}
 	ids := []uint64{c.bucket(0, "default").GetId(), c.bucket(0, "other").GetId()}
-	c.lose(2)
+	c.crashAndWaitDead(2)
 	s := c.Storage(2)
 	for _, id := range ids {
 		for i := range items {
@@ -89,8 +89,8 @@ func TestRepairIsATask(t *testing.T) {
 	}
 
 	t.Run("a node that is down is named", func(t *testing.T) {
-		c := c.in(t)
-		got := c.ended(1, c.startRepair(0, &pb.StartRepairRequest{}).GetId())
+		c := c.forSubtest(t)
+		got := c.waitTask(1, c.startRepair(0, &pb.StartRepairRequest{}).GetId())
 		if got.GetState() != pb.TaskState_TASK_STATE_FAILED || len(got.GetParts()) != 3 || !strings.Contains(got.GetError(), "2 of 3 node pairs") {
 			t.Fatalf("%v", got)
 		}
@@ -100,7 +100,7 @@ func TestRepairIsATask(t *testing.T) {
 			}
 		}
 	})
-	c.bring(2)
+	c.startAndWaitReady(2)
 	c.Eventually("all see each other", func() bool {
 		for of := range 3 {
 			for by := range 3 {
@@ -113,16 +113,16 @@ func TestRepairIsATask(t *testing.T) {
 	})
 
 	t.Run("one bucket", func(t *testing.T) {
-		c := c.in(t)
+		c := c.forSubtest(t)
 		task := c.startRepair(1, &pb.StartRepairRequest{Bucket: "other"})
-		got := c.ended(2, task.GetId())
-		if got.GetState() != pb.TaskState_TASK_STATE_DONE || figure(got.GetCounters(), "mended").GetDone() != items {
+		got := c.waitTask(2, task.GetId())
+		if got.GetState() != pb.TaskState_TASK_STATE_DONE || taskCounter(got.GetCounters(), "mended").GetDone() != items {
 			t.Fatalf("%v", got)
 		}
-		if k := figure(got.GetCounters(), "ranges"); k.GetDone() != k.GetTotal() || k.GetTotal() != 3*64 {
+		if k := taskCounter(got.GetCounters(), "ranges"); k.GetDone() != k.GetTotal() || k.GetTotal() != 3*64 {
 			t.Errorf("%v", k)
 		}
-		if k := figure(got.GetCounters(), "pairs"); k.GetDone() != 3 || k.GetTotal() != 3 {
+		if k := taskCounter(got.GetCounters(), "pairs"); k.GetDone() != 3 || k.GetTotal() != 3 {
 			t.Errorf("%v", k)
 		}
 		if a := got.GetArguments(); len(a) != 1 || a[0].GetValue() != "other" || got.GetNode() != c.Name(1) {
@@ -130,22 +130,22 @@ func TestRepairIsATask(t *testing.T) {
 		}
 	})
 	t.Run("one node", func(t *testing.T) {
-		c := c.in(t)
+		c := c.forSubtest(t)
 		id := c.ID(2)
-		got := c.ended(0, c.startRepair(0, &pb.StartRepairRequest{NodeId: id[:]}).GetId())
-		if got.GetState() != pb.TaskState_TASK_STATE_DONE || figure(got.GetCounters(), "mended").GetDone() != items || len(got.GetParts()) != 2 {
+		got := c.waitTask(0, c.startRepair(0, &pb.StartRepairRequest{NodeId: id[:]}).GetId())
+		if got.GetState() != pb.TaskState_TASK_STATE_DONE || taskCounter(got.GetCounters(), "mended").GetDone() != items || len(got.GetParts()) != 2 {
 			t.Fatalf("%v", got)
 		}
 	})
 	t.Run("some partitions, and nothing to do", func(t *testing.T) {
-		c := c.in(t)
-		got := c.ended(0, c.startRepair(0, &pb.StartRepairRequest{Partitions: []uint32{63, 0, 7, 7}}).GetId())
-		if figure(got.GetCounters(), "ranges").GetDone() != 3*3 || figure(got.GetCounters(), "mended").GetDone() != 0 || got.GetArguments()[0].GetValue() != "0,7,63" {
+		c := c.forSubtest(t)
+		got := c.waitTask(0, c.startRepair(0, &pb.StartRepairRequest{Partitions: []uint32{63, 0, 7, 7}}).GetId())
+		if taskCounter(got.GetCounters(), "ranges").GetDone() != 3*3 || taskCounter(got.GetCounters(), "mended").GetDone() != 0 || got.GetArguments()[0].GetValue() != "0,7,63" {
 			t.Fatalf("%v", got)
 		}
 	})
 	t.Run("mistakes", func(t *testing.T) {
-		c := c.in(t)
+		c := c.forSubtest(t)
 		for reason, req := range map[pb.Reason]*pb.StartRepairRequest{
 			pb.Reason_REASON_UNKNOWN_BUCKET:   {Bucket: "nothing"},
 			pb.Reason_REASON_INVALID_ARGUMENT: {Partitions: []uint32{64}},
@@ -168,7 +168,7 @@ func TestRepairIsATask(t *testing.T) {
 		}
 	})
 	t.Run("lists", func(t *testing.T) {
-		c := c.in(t)
+		c := c.forSubtest(t)
 		var list *pb.ListTasksResponse
 		c.Eventually("all nodes tell their tasks", func() (told bool) { // a busy node may time out
 			var err error
@@ -188,7 +188,7 @@ func TestRepairIsATask(t *testing.T) {
 		}
 	})
 	t.Run("cancelled by way of another node", func(t *testing.T) {
-		c := c.in(t)
+		c := c.forSubtest(t)
 		for _, other := range []int{0, 2} {
 			c.Delay(1, other, time.Second)
 			c.Delay(other, 1, time.Second)
@@ -200,16 +200,16 @@ func TestRepairIsATask(t *testing.T) {
 		}
 		// Only the pair without the slow node can finish before the cancellation. The other two
 		// pairs share that node, so at most one of them has started.
-		if got := c.ended(0, task.GetId()); got.GetState() != pb.TaskState_TASK_STATE_CANCELLED || len(got.GetParts()) > 2 || got.GetEndedMs() == 0 {
+		if got := c.waitTask(0, task.GetId()); got.GetState() != pb.TaskState_TASK_STATE_CANCELLED || len(got.GetParts()) > 2 || got.GetEndedMs() == 0 {
 			t.Errorf("%v", got)
 		}
 	})
 	t.Run("a task whose node is away", func(t *testing.T) {
 		long.Test(t)
-		c := c.in(t)
+		c := c.forSubtest(t)
 		task := c.startRepair(1, &pb.StartRepairRequest{})
-		c.ended(1, task.GetId())
-		c.lose(1)
+		c.waitTask(1, task.GetId())
+		c.crashAndWaitDead(1)
 		_, err := c.task(0, task.GetId())
 		wantReason(t, "get", err, pb.Reason_REASON_NOT_READY)
 		if !strings.Contains(err.Error(), c.Name(1)) {
@@ -224,7 +224,7 @@ func TestRepairIsATask(t *testing.T) {
 // Shutdown waits neither for running tasks nor for clients that are long-polling them.
 func TestStopEndsTasks(t *testing.T) {
 	long.Test(t)
-	c := besideOthers(t, testcluster.Options{Nodes: 3, Configure: func(_ int, cfg *config.Config) {
+	c := newParallelCluster(t, testcluster.Options{Nodes: 3, Configure: func(_ int, cfg *config.Config) {
 		// The long drain timeout cannot cut a wait short and hide it.
 		cfg.RepairInterval, cfg.DrainTimeout = 0, 2*time.Minute
 	}})

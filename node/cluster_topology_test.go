@@ -18,8 +18,8 @@ import (
 	"github.com/starling-db/starling/test/long"
 )
 
-// joined starts spare nodes and waits until the others see them.
-func (c *cluster) joined(nodes ...int) {
+// startSpareNodes starts spare nodes and waits until the others see them.
+func (c *cluster) startSpareNodes(nodes ...int) {
 	c.t.Helper()
 	for _, i := range nodes {
 		c.Start(i)
@@ -55,12 +55,12 @@ func (c *cluster) apply(at int, changes ...*pb.RingChange) *ring.Epoch {
 	if err != nil {
 		c.t.Fatalf("apply %v: %v", changes, err)
 	}
-	c.moved(at, resp.GetEpoch()+1)
+	c.waitRebalanced(at, resp.GetEpoch()+1)
 	return c.Node(at).Ring()
 }
 
-// moved waits until all running nodes have reached at least the given epoch.
-func (c *cluster) moved(at int, epoch uint64) {
+// waitRebalanced waits until all running nodes have reached at least the given epoch.
+func (c *cluster) waitRebalanced(at int, epoch uint64) {
 	c.t.Helper()
 	c.EventuallyWithin(2*time.Minute, fmt.Sprintf("the move to epoch %d has ended", epoch),
 		func() bool { return c.Node(at).Ring().Number >= epoch })
@@ -73,8 +73,8 @@ func (c *cluster) change(kind pb.RingChange_Kind, i int) *pb.RingChange {
 	return &pb.RingChange{Kind: kind, Node: c.Name(i)}
 }
 
-// onlyOnOwners waits until each item is on its owners, and nowhere else.
-func (c *cluster) onlyOnOwners(keys []storage.Key) {
+// waitOnlyOnOwners waits until each item is on its owners, and nowhere else.
+func (c *cluster) waitOnlyOnOwners(keys []storage.Key) {
 	c.t.Helper()
 	c.EventuallyWithin(3*time.Minute, "all items are on their owners, and nowhere else", func() bool {
 		e := c.Node(c.alive()[0]).Ring()
@@ -94,9 +94,9 @@ func (c *cluster) onlyOnOwners(keys []storage.Key) {
 	})
 }
 
-// aborted starts a rebalance that adds nodes, aborts it, and waits until those nodes report that
+// startAndAbortJoin starts a rebalance that adds nodes, aborts it, and waits until those nodes report that
 // they have no data left to hand off.
-func (c *cluster) aborted(at int, nodes ...int) {
+func (c *cluster) startAndAbortJoin(at int, nodes ...int) {
 	c.t.Helper()
 	var changes []*pb.RingChange
 	for _, i := range nodes {
@@ -131,7 +131,7 @@ func (c *cluster) aborted(at int, nodes ...int) {
 // and stop. Every item is on its owners after each step, and finally on no other node.
 func TestTopologyChanges(t *testing.T) {
 	long.Test(t)
-	c := besideOthers(t, testcluster.Options{Nodes: 3, SpareNodes: 2})
+	c := newParallelCluster(t, testcluster.Options{Nodes: 3, SpareNodes: 2})
 	var keys []storage.Key
 	id := c.bucket(0, "default").GetId()
 	for i := range 200 {
@@ -146,13 +146,13 @@ func TestTopologyChanges(t *testing.T) {
 			c.wantQuorum(at, key(fmt.Sprint("item-", i), ""), fmt.Sprint(i))
 		}
 	}
-	c.joined(3, 4)
-	c.aborted(0, 3, 4)
+	c.startSpareNodes(3, 4)
+	c.startAndAbortJoin(0, 3, 4)
 	grown := c.apply(1, c.change(pb.RingChange_KIND_ADD, 3), c.change(pb.RingChange_KIND_ADD, 4))
 	if n := len(grown.Base.Members()); n != 5 || grown.Joint() {
 		t.Fatalf("%d members after two have joined", n)
 	}
-	c.onlyOnOwners(keys)
+	c.waitOnlyOnOwners(keys)
 	check()
 
 	// n2 loses its disk. It cannot rejoin under its old name until an operator stages its
@@ -178,7 +178,7 @@ func TestTopologyChanges(t *testing.T) {
 	if _, there := replaced.Base.Member(lost); there || c.ID(1) == lost || len(replaced.Base.Members()) != 5 {
 		t.Fatal("n2 was not replaced by itself")
 	}
-	c.onlyOnOwners(keys)
+	c.waitOnlyOnOwners(keys)
 	check()
 
 	shrunk := c.apply(2, c.change(pb.RingChange_KIND_LEAVE, 0), c.change(pb.RingChange_KIND_LEAVE, 3))
@@ -196,16 +196,16 @@ func TestTopologyChanges(t *testing.T) {
 		}
 		c.Stop(i)
 	}
-	c.onlyOnOwners(keys)
+	c.waitOnlyOnOwners(keys)
 	check()
 }
 
 // Two operators request different changes on opposite sides of a network partition. The majority
 // side succeeds, the other gets an error with the number of missing nodes, and both converge on the
 // same ring.
-func TestRivalOperators(t *testing.T) {
+func TestConflictingRingChangesAcrossPartition(t *testing.T) {
 	long.Test(t)
-	c := besideOthers(t, testcluster.Options{})
+	c := newParallelCluster(t, testcluster.Options{})
 	for _, i := range []int{0, 1} {
 		for _, j := range []int{2, 3, 4} {
 			c.CutBoth(i, j)
@@ -234,7 +234,7 @@ func TestRivalOperators(t *testing.T) {
 		t.Errorf("the numbers of the refusal: %v", info)
 	}
 	c.Heal()
-	c.moved(0, 2)
+	c.waitRebalanced(0, 2)
 	for i := range 5 {
 		for j, want := range []uint32{1, 1, 3, 1, 1} {
 			if m, _ := c.Node(i).Ring().Base.Member(c.ID(j)); m.Weight != want {
@@ -249,7 +249,7 @@ func TestRivalOperators(t *testing.T) {
 // become a member again.
 func TestDepartingNodeHandsOffHints(t *testing.T) {
 	long.Test(t)
-	c := besideOthers(t, testcluster.Options{})
+	c := newParallelCluster(t, testcluster.Options{})
 	c.Crash(4)
 	c.Eventually("n5 is dead", func() bool {
 		for _, i := range c.alive() {
@@ -314,10 +314,10 @@ func TestDepartingNodeHandsOffHints(t *testing.T) {
 }
 
 // Nodes with auto-join enabled join in one rebalance, unless a busy machine delays one of them (see
-// TestTogether).
+// TestIsJoinBatchReady).
 func TestAutoJoin(t *testing.T) {
-	c := besideOthers(t, testcluster.Options{Nodes: 1, SpareNodes: 2, Configure: func(_ int, c *config.Config) { c.AutoJoin = true }})
-	c.joined(1, 2)
+	c := newParallelCluster(t, testcluster.Options{Nodes: 1, SpareNodes: 2, Configure: func(_ int, c *config.Config) { c.AutoJoin = true }})
+	c.startSpareNodes(1, 2)
 	for i := range c.Size() {
 		c.EventuallyWithin(3*time.Minute, c.Name(i)+" knows three members", func() bool {
 			e := c.Node(i).Ring()
@@ -329,7 +329,7 @@ func TestAutoJoin(t *testing.T) {
 // A change that is withdrawn while ApplyChanges waits for a node to become ready is not applied.
 func TestUnstagedWhileApplying(t *testing.T) {
 	long.Test(t)
-	c := besideOthers(t, testcluster.Options{Nodes: 3, SpareNodes: 1, ManualMoves: true})
+	c := newParallelCluster(t, testcluster.Options{Nodes: 3, SpareNodes: 1, ManualMoves: true})
 	c.CutBoth(2, 3)
 	c.Start(3)
 	join := &pb.RingChange{Kind: pb.RingChange_KIND_ADD, Node: c.Name(3)}

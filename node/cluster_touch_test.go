@@ -21,7 +21,7 @@ func (c *cluster) tryTouch(at int, req *pb.TouchRequest) (*pb.PutResponse, error
 
 func (c *cluster) touch(at int, req *pb.TouchRequest) *pb.PutResponse {
 	c.t.Helper()
-	resp, err := patiently(c.tryTouch, at, req)
+	resp, err := withRetries(c.tryTouch, at, req)
 	if err != nil {
 		c.t.Fatalf("touch at node %d: %v", at, err)
 	}
@@ -30,7 +30,7 @@ func (c *cluster) touch(at int, req *pb.TouchRequest) *pb.PutResponse {
 
 // The isolated node touches after the others have deleted, set or touched, so its timestamps win.
 func TestTouchAcrossAPartition(t *testing.T) {
-	c := besideOthers(t, testcluster.Options{Nodes: 3})
+	c := newParallelCluster(t, testcluster.Options{Nodes: 3})
 	buckets := map[string]pb.ConflictPolicy{
 		"siblings": pb.ConflictPolicy_CONFLICT_POLICY_SIBLINGS, "lww": pb.ConflictPolicy_CONFLICT_POLICY_LWW,
 	}
@@ -81,20 +81,20 @@ func TestTouchAcrossAPartition(t *testing.T) {
 
 // A node that does not own the item forwards a touch, and a put that keeps the TTL.
 func TestTouchIsForwarded(t *testing.T) {
-	c := besideOthers(t, testcluster.Options{Nodes: 4})
+	c := newParallelCluster(t, testcluster.Options{Nodes: 4})
 	c.createBucket(&pb.Bucket{Name: "linear", Conflict: pb.ConflictPolicy_CONFLICT_POLICY_LINEAR})
 	k := key("k", "")
 	keep := &pb.TimeToLive{Kind: &pb.TimeToLive_None{}, Keep: &pb.KeepTimeToLive{}}
 	for _, b := range []string{"default", "linear"} {
 		_, others := c.Owners(b, k.GetPartitionKey())
 		at := others[0]
-		_, err := patiently(c.tryTouch, at, &pb.TouchRequest{Bucket: b, Key: k, Ttl: ttlOf(time.Hour)})
+		_, err := withRetries(c.tryTouch, at, &pb.TouchRequest{Bucket: b, Key: k, Ttl: ttlOf(time.Hour)})
 		wantReason(t, "touch of an absent item", err, pb.Reason_REASON_PRECONDITION_FAILED)
 
 		old := c.put(at, &pb.PutRequest{Bucket: b, Key: k, Value: []byte("old")})
 		touched := c.touch(at, &pb.TouchRequest{Bucket: b, Key: k, Ttl: ttlOf(time.Hour)})
 		c.put(at, &pb.PutRequest{Bucket: b, Key: k, Value: []byte("new"), Context: []byte("*"), Ttl: keep})
-		_, err = patiently(c.tryTouch, at, &pb.TouchRequest{
+		_, err = withRetries(c.tryTouch, at, &pb.TouchRequest{
 			Bucket: b, Key: k, Ttl: ttlOf(time.Second), Versions: []*pb.Dot{old.GetDot()},
 		})
 		wantReason(t, "touch of a replaced version", err, pb.Reason_REASON_PRECONDITION_FAILED)

@@ -19,8 +19,8 @@ import (
 // spans that the nodes add.
 func TestTraces(t *testing.T) {
 	to := collector.Start(t)
-	c := besideOthers(t, testcluster.Options{Nodes: 4, Configure: func(i int, cfg *config.Config) {
-		steady(i, cfg)
+	c := newParallelCluster(t, testcluster.Options{Nodes: 4, Configure: func(i int, cfg *config.Config) {
+		waitForSlowReplicas(i, cfg)
 		cfg.TraceEndpoint, cfg.TraceSample = to.Addr, 0
 	}})
 	k := key("planted", "")

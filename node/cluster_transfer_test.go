@@ -16,8 +16,8 @@ import (
 	"github.com/starling-db/starling/test/long"
 )
 
-// heavier plans a layout in which one node has a larger share.
-func (c *cluster) heavier(base *ring.Layout, node ring.NodeID) *ring.Layout {
+// reweightLayout plans a layout in which one node has a larger share.
+func (c *cluster) reweightLayout(base *ring.Layout, node ring.NodeID) *ring.Layout {
 	c.t.Helper()
 	members := slices.Clone(base.Members())
 	for i := range members {
@@ -49,10 +49,10 @@ func (c *cluster) holders(k storage.Key) (out []ring.NodeID) {
 	return out
 }
 
-func (c *cluster) teach(at int, e *ring.Epoch, err error) *ring.Epoch {
+func (c *cluster) propagateEpoch(at int, e *ring.Epoch, err error) *ring.Epoch {
 	c.t.Helper()
 	if err == nil {
-		err = c.Node(at).Hear(context.Background(), e)
+		err = c.Node(at).DeliverEpoch(context.Background(), e)
 	}
 	if err != nil {
 		c.t.Fatal(err)
@@ -68,9 +68,9 @@ func (c *cluster) teach(at int, e *ring.Epoch, err error) *ring.Epoch {
 	return e
 }
 
-// onlySourcesAnswer checks that a range streaming request succeeds only if a next owner sends it to
+// checkStreamingEligibility checks that a range streaming request succeeds only if a next owner sends it to
 // a current owner at the current epoch.
-func (c *cluster) onlySourcesAnswer(joint *ring.Epoch) {
+func (c *cluster) checkStreamingEligibility(joint *ring.Epoch) {
 	c.t.Helper()
 	ctx, cancel := context.WithTimeout(context.Background(), callTimeout)
 	defer cancel()
@@ -81,7 +81,7 @@ func (c *cluster) onlySourcesAnswer(joint *ring.Epoch) {
 			if !joint.Moves(p, 3) || slices.Contains(old, c.ID(from)) {
 				continue
 			}
-			ask := func(to ring.NodeID, epoch uint64) error { return c.Node(from).AskPage(ctx, to, epoch, p) }
+			ask := func(to ring.NodeID, epoch uint64) error { return c.Node(from).FetchFirstPage(ctx, to, epoch, p) }
 			if err := ask(old[0], joint.Number-1); err == nil {
 				c.t.Fatalf("a page of partition %d that was asked for at an epoch before the move", p)
 			}
@@ -111,9 +111,9 @@ func (c *cluster) onlySourcesAnswer(joint *ring.Epoch) {
 // A full rebalance: the new owners stream their ranges, one across a restart, and report
 // completion. After the commit the former owners drop the ranges, so every item is only on its
 // owners.
-func TestMove(t *testing.T) {
+func TestRebalanceStreamsAndDropsRanges(t *testing.T) {
 	long.Test(t)
-	c := besideOthers(t, testcluster.Options{ManualMoves: true})
+	c := newParallelCluster(t, testcluster.Options{ManualMoves: true})
 	var keys []storage.Key
 	id := c.bucket(0, "default").GetId()
 	for i := range 300 {
@@ -124,15 +124,15 @@ func TestMove(t *testing.T) {
 		})
 	}
 	genesis := c.Node(0).Ring()
-	joint, err := genesis.Begin(c.heavier(genesis.Base, c.ID(2)))
-	c.teach(0, joint, err)
-	c.onlySourcesAnswer(joint)
+	joint, err := genesis.Begin(c.reweightLayout(genesis.Base, c.ID(2)))
+	c.propagateEpoch(0, joint, err)
+	c.checkStreamingEligibility(joint)
 	c.Crash(2) // this node receives most of the moving ranges
-	c.bring(2)
+	c.startAndWaitReady(2)
 	c.Eventually("nothing stands in the way of the commit", func() bool {
 		ctx, cancel := context.WithTimeout(context.Background(), 5*time.Second)
 		defer cancel()
-		return len(c.Node(1).Blocked(ctx)) == 0
+		return len(c.Node(1).RebalanceBlockers(ctx)) == 0
 	})
 	moved := 0
 	for _, k := range keys {
@@ -151,7 +151,7 @@ func TestMove(t *testing.T) {
 		t.Fatal("no item has moved")
 	}
 	committed, err := joint.Commit()
-	c.teach(1, committed, err)
+	c.propagateEpoch(1, committed, err)
 	c.EventuallyWithin(3*time.Minute, "all items are on their owners, and nowhere else", func() bool {
 		for _, k := range keys {
 			owners := slices.Clone(committed.Owners(committed.PartitionOf(ring.Token(k.Token)), 3))
@@ -167,7 +167,7 @@ func TestMove(t *testing.T) {
 	for i := range 300 {
 		c.want(i%c.Size(), "default", key(fmt.Sprint("item-", i), ""), fmt.Sprint(i))
 	}
-	if p := c.Node(2).Pulling(); len(p.Sources) > 0 || p.Done != p.Ranges {
+	if p := c.Node(2).StreamingProgress(); len(p.Sources) > 0 || p.Done != p.Ranges {
 		t.Errorf("node 2: %+v", p)
 	}
 	if p := c.Node(2).ProgressAtStart(); p.GetRanges() != 0 {
@@ -187,16 +187,16 @@ func TestMove(t *testing.T) {
 func TestDeadNodesAreNotAskedForProgress(t *testing.T) {
 	long.Test(t)
 	const away, timeout = 4, time.Minute
-	c := besideOthers(t, testcluster.Options{ManualMoves: true, Configure: func(i int, cfg *config.Config) {
+	c := newParallelCluster(t, testcluster.Options{ManualMoves: true, Configure: func(i int, cfg *config.Config) {
 		fewPartitions(i, cfg)
 		cfg.RequestTimeout = timeout
 	}})
 	c.Isolate(away)
 	c.Eventually("n5 is dead", func() bool { return c.Liveness(away, 0) == pb.Liveness_LIVENESS_DEAD })
 	// Peers learn the epoch from the poll, so they have streamed nothing yet.
-	c.hear(c.leaving(3, 1), 0)
+	c.deliverEpoch(c.leaveEpoch(3, 1), 0)
 	began := time.Now()
-	if len(c.Node(0).Blocked(t.Context())) == 0 {
+	if len(c.Node(0).RebalanceBlockers(t.Context())) == 0 {
 		t.Error("nothing keeps the move from ending")
 	}
 	if took := time.Since(began); took >= timeout {

@@ -26,7 +26,7 @@ func TestUndoReadsAllOwners(t *testing.T) {
 		k := numbered("k", i)
 		owners, _ := c.Owners("b", []byte(k))
 		owner := c.Node(owners[i%len(owners)])
-		_, err := owner.Stamp() // raises the clock bound
+		_, err := owner.NextHLC() // raises the clock bound
 		must(t, err)
 		_, commit, err := owner.Store().Put(t.Context(), storage.PutRequest{
 			Key:    replica.StorageKey(causal.ItemKey{Bucket: bucket, Partition: []byte(k)}),

@@ -34,7 +34,7 @@ func TestUndoSeesRecentWritesInTheLog(t *testing.T) {
 	c.set("k", "good")
 	r.Apply = true
 	wantEqual(t, "report", c.undo(0, r), map[string]string{"k": "created skipped written-since"})
-	wantEqual(t, "contents", c.sorted(), map[string][]string{"k": {"good"}})
+	wantEqual(t, "contents", c.sortedContents(), map[string][]string{"k": {"good"}})
 }
 
 // TestInterruptedUndoKeepsALiveSibling checks that a value that survived the window also survives
@@ -57,9 +57,9 @@ func TestInterruptedUndoKeepsALiveSibling(t *testing.T) {
 	id, err := c.start(0, r)
 	must(t, err)
 	c.await(id, client.TaskFailed)
-	wantEqual(t, "contents", c.sorted(), map[string][]string{"k": {"kept"}})
+	wantEqual(t, "contents", c.sortedContents(), map[string][]string{"k": {"kept"}})
 	c.undo(1, r)
-	wantEqual(t, "contents after the second run", c.sorted(), map[string][]string{"k": {"kept", "lost"}})
+	wantEqual(t, "contents after the second run", c.sortedContents(), map[string][]string{"k": {"kept", "lost"}})
 }
 
 // TestUndoRefusesInexactTimes fills the spool, so that one log segment spans many seconds and lacks
@@ -175,5 +175,5 @@ func testConcurrentUndos(t *testing.T, nodes int) {
 	if n := writes.Load(); n != 1 {
 		t.Errorf("%d tasks wrote the item %d times, want once", len(ids), n)
 	}
-	wantEqual(t, "contents", c.sorted(), map[string][]string{"k": {"good"}})
+	wantEqual(t, "contents", c.sortedContents(), map[string][]string{"k": {"good"}})
 }

@@ -38,16 +38,16 @@ type undoCluster struct {
 
 func newUndoCluster(t *testing.T, policy pb.ConflictPolicy, more ...func(int, *config.Config)) *undoCluster {
 	long.Test(t)
-	c, configure := new(undoCluster), patient(newArchive(t))
-	c.cluster = besideOthers(t, testcluster.Options{Nodes: 4, Configure: func(i int, cfg *config.Config) {
+	c, configure := new(undoCluster), withLongRequestTimeout(newArchive(t))
+	c.cluster = newParallelCluster(t, testcluster.Options{Nodes: 4, Configure: func(i int, cfg *config.Config) {
 		configure(i, cfg)
 		for _, f := range more {
 			f(i, cfg)
 		}
 		c.dir = cfg.Archive
 	}})
-	c.archiving(true)
-	c.archived(0)
+	c.setArchiving(true)
+	c.waitArchived(0)
 	c.createBucket(&pb.Bucket{Name: "b", Conflict: policy})
 	c.db = c.Client()
 	return c
@@ -119,8 +119,8 @@ func wantEqual[V any](t testing.TB, what string, got, want map[string]V) {
 	}
 }
 
-// sorted returns the contents of the bucket, with siblings in lexical order.
-func (c *undoCluster) sorted() map[string][]string {
+// sortedContents returns the contents of the bucket, with siblings in lexical order.
+func (c *undoCluster) sortedContents() map[string][]string {
 	all := c.contents(1, "b")
 	for _, values := range all {
 		slices.Sort(values)
@@ -186,7 +186,7 @@ func testUndoMatchesOracle(t *testing.T, policy pb.ConflictPolicy) {
 		}
 	}
 	wantEqual(t, "dry run", c.undo(0, r), plan)
-	wantEqual(t, "contents after a dry run", c.sorted(), live)
+	wantEqual(t, "contents after a dry run", c.sortedContents(), live)
 	r.Prefix = []byte("k001")
 	some := maps.Clone(plan)
 	maps.DeleteFunc(some, func(k, _ string) bool { return !strings.HasPrefix(k, "k001") })
@@ -212,7 +212,7 @@ func testUndoMatchesOracle(t *testing.T, policy pb.ConflictPolicy) {
 	r.Prefix, r.Apply = nil, true
 	report := c.undo(2, r)
 	writers.Wait()
-	got := c.sorted()
+	got := c.sortedContents()
 	for _, k := range racing {
 		others := slices.DeleteFunc(slices.Clone(got[k]), func(v string) bool { return v == "good" })
 		lost := len(others) == len(got[k])
@@ -231,7 +231,7 @@ func testUndoMatchesOracle(t *testing.T, policy pb.ConflictPolicy) {
 	wantEqual(t, "contents", got, oracle)
 
 	nextSecond()
-	c.archived(3) // the reverts are in the log now
+	c.waitArchived(3) // the reverts are in the log now
 	again := c.undo(3, r)
 	for k := range plan {
 		if plan[k] = strings.Replace(plan[k], " reverted", " already-reverted", 1); slices.Contains(racing, k) {
@@ -239,7 +239,7 @@ func testUndoMatchesOracle(t *testing.T, policy pb.ConflictPolicy) {
 		}
 	}
 	wantEqual(t, "second run", again, plan)
-	wantEqual(t, "contents after the second run", c.sorted(), oracle)
+	wantEqual(t, "contents after the second run", c.sortedContents(), oracle)
 }
 
 // TestUndoRacesWithAWrite writes each item exactly between the undo's read and its write.
@@ -292,7 +292,7 @@ func TestUndoResumes(t *testing.T) {
 		c.set(numbered("k", i), "first", client.TTL(time.Hour))
 		c.addSibling(numbered("k", i), "second")
 	}
-	want, r := c.sorted(), client.UndoRequest{From: nextSecond(), Apply: true}
+	want, r := c.sortedContents(), client.UndoRequest{From: nextSecond(), Apply: true}
 	for k := range want {
 		c.remove(k)
 	}
@@ -325,7 +325,7 @@ func TestUndoResumes(t *testing.T) {
 	c.Crash(3)
 	c.Start(3)
 	c.WaitReady()
-	c.archived(2)
+	c.waitArchived(2)
 	counts := make(map[string]int)
 	for _, outcome := range c.undo(2, r) {
 		counts[outcome]++
@@ -333,7 +333,7 @@ func TestUndoResumes(t *testing.T) {
 	if done := counts["deleted already-reverted"]; done < 10 || done+counts["deleted reverted"] != 100 {
 		t.Errorf("the last run reports %v", counts)
 	}
-	wantEqual(t, "contents", c.sorted(), want)
+	wantEqual(t, "contents", c.sortedContents(), want)
 }
 
 // TestUndoReportsFailures checks that an item that cannot be written does not stop the others.
@@ -383,7 +383,7 @@ func TestUndoKeepsExpiration(t *testing.T) {
 			if got := c.undo(0, r); len(got) != 4 {
 				t.Errorf("the report is %q", got)
 			}
-			wantEqual(t, "contents", c.sorted(), map[string][]string{"deleted": {"old"}, "touched": {"old"}, "forever": {"old"}})
+			wantEqual(t, "contents", c.sortedContents(), map[string][]string{"deleted": {"old"}, "touched": {"old"}, "forever": {"old"}})
 			if off := c.versions("deleted")[0].GetExpiresAtMs() - expires; off < -2 || off > 2500 {
 				t.Errorf("the deleted value expires %d ms later than before", off)
 			}
@@ -440,7 +440,7 @@ func TestUndoRespectsFences(t *testing.T) {
 // TestUndoSeesPurgedDeletes checks that an item that a client deleted after the window stays
 // deleted, although no replica remembers the delete.
 func TestUndoSeesPurgedDeletes(t *testing.T) {
-	c := newUndoCluster(t, pb.ConflictPolicy_CONFLICT_POLICY_SIBLINGS, roundsOften)
+	c := newUndoCluster(t, pb.ConflictPolicy_CONFLICT_POLICY_SIBLINGS, frequentWatermarkRounds)
 	c.set("closed", "old")
 	c.set("lost", "old")
 	r := client.UndoRequest{From: nextSecond(), Apply: true}
@@ -454,7 +454,7 @@ func TestUndoSeesPurgedDeletes(t *testing.T) {
 		return len(resp.GetContext()) == 0
 	})
 	wantEqual(t, "report", c.undo(0, r), map[string]string{"closed": "deleted skipped written-since", "lost": "deleted reverted"})
-	wantEqual(t, "contents", c.sorted(), map[string][]string{"lost": {"old"}})
+	wantEqual(t, "contents", c.sortedContents(), map[string][]string{"lost": {"old"}})
 }
 
 // TestUndoEndsWithinASecond checks that the end of the window is exact to the millisecond.
@@ -470,7 +470,7 @@ func TestUndoEndsWithinASecond(t *testing.T) {
 			nextSecond()
 			c.remove("lost")
 			for i := range 4 { // the delete's timestamp can be ahead of the wall clock
-				now, err := c.Node(i).Stamp()
+				now, err := c.Node(i).NextHLC()
 				must(t, err)
 				if end := now.Time().Add(2 * time.Millisecond); end.After(r.To) {
 					r.To = end
@@ -480,14 +480,14 @@ func TestUndoEndsWithinASecond(t *testing.T) {
 			c.set("updated", "good")
 			c.set("repaired", "good")
 			wantEqual(t, "report", c.undo(0, r), map[string]string{"lost": "deleted reverted", "repaired": "updated skipped written-since"})
-			wantEqual(t, "contents", c.sorted(), map[string][]string{"lost": {"old"}, "updated": {"good"}, "repaired": {"good"}})
+			wantEqual(t, "contents", c.sortedContents(), map[string][]string{"lost": {"old"}, "updated": {"good"}, "repaired": {"good"}})
 		})
 	}
 }
 
 // TestUndoSurvivesDamagedFullBackups checks that an undo falls back to the log.
 func TestUndoSurvivesDamagedFullBackups(t *testing.T) {
-	c := newUndoCluster(t, pb.ConflictPolicy_CONFLICT_POLICY_SIBLINGS, roundsOften, func(_ int, cfg *config.Config) {
+	c := newUndoCluster(t, pb.ConflictPolicy_CONFLICT_POLICY_SIBLINGS, frequentWatermarkRounds, func(_ int, cfg *config.Config) {
 		cfg.BaseInterval = 2 * time.Second
 	})
 	random := rand.NewChaCha8([32]byte{})
@@ -496,7 +496,7 @@ func TestUndoSurvivesDamagedFullBackups(t *testing.T) {
 		_, _ = random.Read(value) // it never fails
 		c.set(numbered("k", i), fmt.Sprintf("%x", value))
 	}
-	want := c.sorted()
+	want := c.sortedContents()
 	large := func() (paths []string) {
 		must(t, filepath.WalkDir(c.dir, func(path string, e fs.DirEntry, err error) error {
 			if err == nil && strings.Contains(filepath.ToSlash(path), "/base/") && !strings.HasPrefix(e.Name(), ".") {
@@ -508,7 +508,7 @@ func TestUndoSurvivesDamagedFullBackups(t *testing.T) {
 		}))
 		return paths
 	}
-	c.soon("a full backup has the items", func() bool { return len(large()) > 0 })
+	c.eventuallyWithWrites("a full backup has the items", func() bool { return len(large()) > 0 })
 	nextSecond()
 	r := client.UndoRequest{From: nextSecond(), Apply: true}
 	for k := range want {
@@ -522,7 +522,7 @@ func TestUndoSurvivesDamagedFullBackups(t *testing.T) {
 		must(t, errors.Join(os.Remove(path), os.WriteFile(path, object, 0o600)))
 	}
 	c.undo(0, r)
-	if got := c.sorted(); !maps.EqualFunc(got, want, slices.Equal) {
+	if got := c.sortedContents(); !maps.EqualFunc(got, want, slices.Equal) {
 		t.Errorf("%d of %d items are back, or some have other values", len(got), len(want))
 	}
 }
@@ -553,8 +553,8 @@ func TestUndoRefusals(t *testing.T) {
 	refused(client.UndoRequest{From: from, To: to}, noCut, "created after")
 
 	empty := nextSecond()
-	c.archived(0)
-	c.restored(0, &pb.RestoreBucketRequest{Bucket: "b", To: "b", AtMs: to.UnixMilli()})
+	c.waitArchived(0)
+	c.restoreAndWait(0, &pb.RestoreBucketRequest{Bucket: "b", To: "b", AtMs: to.UnixMilli()})
 	from = nextSecond()
 	refused(client.UndoRequest{From: empty, To: from}, noCut, "a restore into")
 	c.remove("k")
@@ -562,10 +562,10 @@ func TestUndoRefusals(t *testing.T) {
 	wantEqual(t, "a window after the restore", c.undo(0, r), map[string]string{"k": "deleted would-revert"})
 
 	nextSecond()
-	c.archived(0)
+	c.waitArchived(0)
 	removeLogsAround(t, c.dir, r.To)
 	refused(r, noCut, "missing")
-	c.archiving(false)
+	c.setArchiving(false)
 	refused(r, noCut, "not enabled")
 }
 

@@ -42,9 +42,9 @@ func TestWatchOnAPartitionedNode(t *testing.T) {
 		"one broken link": func(c *cluster) { c.CutBoth(1, 2) },
 	} {
 		t.Run(name, func(t *testing.T) {
-			c := besideOthers(t, testcluster.Options{Nodes: 3, Configure: patient(newArchive(t))})
-			c.archiving(true)
-			c.archived(2)
+			c := newParallelCluster(t, testcluster.Options{Nodes: 3, Configure: withLongRequestTimeout(newArchive(t))})
+			c.setArchiving(true)
+			c.waitArchived(2)
 			start := time.Now()
 			stream, err := c.watchAt(2, &pb.WatchRequest{})
 			must(t, err)
@@ -73,15 +73,15 @@ func TestWatchOnAPartitionedNode(t *testing.T) {
 // node, the watch ends before any checkpoint passes the member's new writes.
 func TestWatchWhenAMemberRestartsBehindABrokenLink(t *testing.T) {
 	long.Test(t)
-	c := besideOthers(t, testcluster.Options{Nodes: 3, Configure: patient(newArchive(t))})
-	c.archiving(true)
-	c.archived(0)
+	c := newParallelCluster(t, testcluster.Options{Nodes: 3, Configure: withLongRequestTimeout(newArchive(t))})
+	c.setArchiving(true)
+	c.waitArchived(0)
 	c.Crash(2)
 	c.CutBoth(0, 2)
-	down := c.archived(0)
+	down := c.waitArchived(0)
 	stream, err := c.watchAt(0, &pb.WatchRequest{FromMs: down.UnixMilli()})
 	must(t, err)
-	c.archived(0)
+	c.waitArchived(0)
 	for until := int64(0); until <= down.UnixMilli(); {
 		reply, err := stream.Recv()
 		must(t, err)
@@ -104,16 +104,16 @@ func TestWatchWhenAMemberRestartsBehindABrokenLink(t *testing.T) {
 			}
 		}
 	}()
-	c.soon("the watch ends", func() bool { return len(ended) > 0 })
+	c.eventuallyWithWrites("the watch ends", func() bool { return len(ended) > 0 })
 	wantReason(t, "the watch", <-ended, pb.Reason_REASON_NOT_READY)
 }
 
 // A checkpoint of a dropped bucket is rejected by its successor, whose own checkpoints work.
 func TestWatchOfARecreatedBucket(t *testing.T) {
-	c := besideOthers(t, testcluster.Options{Nodes: 1, Configure: patient(newArchive(t))})
-	c.archiving(true)
-	beforeAll := c.archived(0).Add(time.Second)
-	c.archived(0)
+	c := newParallelCluster(t, testcluster.Options{Nodes: 1, Configure: withLongRequestTimeout(newArchive(t))})
+	c.setArchiving(true)
+	beforeAll := c.waitArchived(0).Add(time.Second)
+	c.waitArchived(0)
 	from := c.Client()
 	c.createBucket(&pb.Bucket{Name: "b"})
 	c.put(0, &pb.PutRequest{Bucket: "b", Key: key("old", ""), Value: []byte("v")})
@@ -133,12 +133,12 @@ func TestWatchOfARecreatedBucket(t *testing.T) {
 	}
 	fresh := c.watch(from, "b", client.WatchOptions{From: created})
 	must(t, fresh.failed())
-	for name, w := range map[string]*watching{
+	for name, w := range map[string]*watchRecorder{
 		"from the creation":         fresh,
 		"from its first checkpoint": c.watch(from, "b", client.WatchOptions{From: fresh.checkpoints()[0]}),
 		"from the beginning":        c.watch(from, "b", client.WatchOptions{Beginning: true}),
 	} {
-		w.reaches(time.Now())
+		w.waitCheckpointAfter(time.Now())
 		if got, want := w.values(), map[string]string{"new": "v"}; !maps.Equal(got, want) {
 			t.Errorf("%s: %v, want %v", name, got, want)
 		}
@@ -151,7 +151,7 @@ func TestWatchOfARecreatedBucket(t *testing.T) {
 
 // A scan of a bucket that is dropped meanwhile fails instead of ending as if it were complete.
 func TestScanOfADroppedBucket(t *testing.T) {
-	c := besideOthers(t, testcluster.Options{Nodes: 1})
+	c := newParallelCluster(t, testcluster.Options{Nodes: 1})
 	c.createBucket(&pb.Bucket{Name: "b"})
 	value := make([]byte, 1<<20)
 	for i := range 32 { // more than flow control lets the node send ahead
@@ -172,24 +172,24 @@ func TestScanOfADroppedBucket(t *testing.T) {
 // The spool of a node whose disk was rolled back lacks its later writes, so a watch reads them from
 // the archive.
 func TestWatchAfterADiskRollback(t *testing.T) {
-	c := besideOthers(t, testcluster.Options{Nodes: 3, Configure: patient(newArchive(t))})
-	c.archiving(true)
-	c.archived(0)
+	c := newParallelCluster(t, testcluster.Options{Nodes: 3, Configure: withLongRequestTimeout(newArchive(t))})
+	c.setArchiving(true)
+	c.waitArchived(0)
 	c.Stop(1)
 	putBack := c.SnapshotDisk(1)
-	c.bring(1)
-	c.archived(0) // the first log segments after a restart contain the writes of all nodes
+	c.startAndWaitReady(1)
+	c.waitArchived(0) // the first log segments after a restart contain the writes of all nodes
 	start := nextSecond()
 	c.put(1, &pb.PutRequest{Key: key("k", ""), Value: []byte("v"), Options: &pb.WriteOptions{W: replicas(3)}})
-	c.archived(0)
+	c.waitArchived(0)
 	c.Stop(1)
 	putBack()
-	c.bring(1)
+	c.startAndWaitReady(1)
 	c.Eventually("n2 detects the rollback", func() bool {
 		return strings.Contains(c.Log(1), "the data directory is older")
 	})
 	w := c.watch(c.Client(), "", client.WatchOptions{From: start})
-	w.reaches(time.Now())
+	w.waitCheckpointAfter(time.Now())
 	if got := w.values()["k"]; got != "v" {
 		t.Errorf("the watch shows %q, want the write that n2 coordinated", got)
 	}

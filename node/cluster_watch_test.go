@@ -17,28 +17,28 @@ import (
 	"github.com/starling-db/starling/test/long"
 )
 
-// watching records the events and checkpoints that a watch has delivered.
-type watching struct {
+// watchRecorder records the events and checkpoints that a watch has delivered.
+type watchRecorder struct {
 	c      *cluster
 	cancel context.CancelFunc
 	done   chan struct{}
 
-	mu     sync.Mutex
-	last   map[string]client.Event // latest event by partition key
-	seen   map[string]bool         // all values
-	untils []time.Time
-	err    error
+	mu              sync.Mutex
+	last            map[string]client.Event // latest event by partition key
+	seen            map[string]bool         // all values
+	checkpointTimes []time.Time
+	err             error
 }
 
 // watch starts watching a bucket and waits for the first checkpoint or an error.
-func (c *cluster) watch(from *client.Client, bucket string, o client.WatchOptions) *watching {
+func (c *cluster) watch(from *client.Client, bucket string, o client.WatchOptions) *watchRecorder {
 	c.t.Helper()
 	ctx, cancel := context.WithCancel(context.Background())
-	w := &watching{c: c, cancel: cancel, done: make(chan struct{}), last: map[string]client.Event{}, seen: map[string]bool{}}
+	w := &watchRecorder{c: c, cancel: cancel, done: make(chan struct{}), last: map[string]client.Event{}, seen: map[string]bool{}}
 	go func() {
 		defer close(w.done)
 		for changes, err := range from.Watch(ctx, bucket, o, client.Timeout(callTimeout)) {
-			w.take(changes, err)
+			w.recordChanges(changes, err)
 		}
 	}()
 	c.t.Cleanup(w.stop)
@@ -46,7 +46,7 @@ func (c *cluster) watch(from *client.Client, bucket string, o client.WatchOption
 	return w
 }
 
-func (w *watching) take(changes client.Changes, err error) {
+func (w *watchRecorder) recordChanges(changes client.Changes, err error) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	for _, e := range changes.Events {
@@ -59,30 +59,30 @@ func (w *watching) take(changes client.Changes, err error) {
 		}
 	}
 	if !changes.Until.IsZero() {
-		w.untils = append(w.untils, changes.Until)
+		w.checkpointTimes = append(w.checkpointTimes, changes.Until)
 	}
 	w.err = err
 }
 
-func (w *watching) stop() {
+func (w *watchRecorder) stop() {
 	w.cancel()
 	<-w.done
 }
 
-func (w *watching) failed() error {
+func (w *watchRecorder) failed() error {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	return w.err
 }
 
-func (w *watching) checkpoints() []time.Time {
+func (w *watchRecorder) checkpoints() []time.Time {
 	w.mu.Lock()
 	defer w.mu.Unlock()
-	return slices.Clone(w.untils)
+	return slices.Clone(w.checkpointTimes)
 }
 
 // values returns the latest value of each live item, by partition key.
-func (w *watching) values() map[string]string {
+func (w *watchRecorder) values() map[string]string {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	out := map[string]string{}
@@ -94,10 +94,10 @@ func (w *watching) values() map[string]string {
 	return out
 }
 
-// reaches waits until the watch has delivered a checkpoint after the given time.
-func (w *watching) reaches(at time.Time) {
+// waitCheckpointAfter waits until the watch has delivered a checkpoint after the given time.
+func (w *watchRecorder) waitCheckpointAfter(at time.Time) {
 	w.c.t.Helper()
-	w.c.soon("a checkpoint behind "+at.Format(time.TimeOnly), func() bool {
+	w.c.eventuallyWithWrites("a checkpoint behind "+at.Format(time.TimeOnly), func() bool {
 		if err := w.failed(); err != nil {
 			w.c.t.Fatal(err)
 		}
@@ -109,8 +109,8 @@ func (w *watching) reaches(at time.Time) {
 // TestWatchMissesNothing checks that all acknowledged writes of several writers arrive while one
 // node is killed and another restarts, also when resuming from any checkpoint.
 func TestWatchMissesNothing(t *testing.T) {
-	c := besideOthers(t, testcluster.Options{Configure: patient(newArchive(t))})
-	c.archiving(true)
+	c := newParallelCluster(t, testcluster.Options{Configure: withLongRequestTimeout(newArchive(t))})
+	c.setArchiving(true)
 	c.createBucket(&pb.Bucket{Name: "b", Conflict: pb.ConflictPolicy_CONFLICT_POLICY_LWW})
 	from := c.Client()
 	w := c.watch(from, "b", client.WatchOptions{})
@@ -153,7 +153,7 @@ func TestWatchMissesNothing(t *testing.T) {
 	cancel()
 	writers.Wait()
 	end := time.Now()
-	w.reaches(end)
+	w.waitCheckpointAfter(end)
 	w.stop()
 	got := w.values()
 	for _, a := range acknowledged {
@@ -166,12 +166,12 @@ func TestWatchMissesNothing(t *testing.T) {
 	if len(checkpoints) < 3 {
 		t.Errorf("checkpoints %v", checkpoints)
 	}
-	var again []*watching
+	var again []*watchRecorder
 	for _, at := range checkpoints {
 		again = append(again, c.watch(from, "b", client.WatchOptions{From: at}))
 	}
 	for i, at := range checkpoints {
-		again[i].reaches(end)
+		again[i].waitCheckpointAfter(end)
 		again[i].stop()
 		got := again[i].values()
 		for _, a := range acknowledged {
@@ -186,9 +186,9 @@ func TestWatchMissesNothing(t *testing.T) {
 // log, are read from the archive.
 func TestWatchWhenANodeLeaves(t *testing.T) {
 	long.Test(t)
-	c := besideOthers(t, testcluster.Options{Nodes: 4, Configure: patient(newArchive(t))})
-	c.archiving(true)
-	c.archived(0) // initially each node also archives writes that other nodes coordinated
+	c := newParallelCluster(t, testcluster.Options{Nodes: 4, Configure: withLongRequestTimeout(newArchive(t))})
+	c.setArchiving(true)
+	c.waitArchived(0) // initially each node also archives writes that other nodes coordinated
 	from := c.Client()
 	w := c.watch(from, "", client.WatchOptions{})
 	want := map[string]string{}
@@ -204,8 +204,8 @@ func TestWatchWhenANodeLeaves(t *testing.T) {
 	write(100, 0)
 	end := time.Now()
 	late := c.watch(from, "", client.WatchOptions{From: w.checkpoints()[0]})
-	for who, w := range map[string]*watching{"who watched all the time": w, "who goes on from before": late} {
-		w.reaches(end)
+	for who, w := range map[string]*watchRecorder{"who watched all the time": w, "who goes on from before": late} {
+		w.waitCheckpointAfter(end)
 		if got := w.values(); !maps.Equal(got, want) {
 			t.Errorf("%s has %d items, want %d", who, len(got), len(want))
 		}
@@ -215,7 +215,7 @@ func TestWatchWhenANodeLeaves(t *testing.T) {
 // TestWatchFromTheBeginning builds a copy of a bucket from a watch: first the existing items, then
 // updates, deletes and expirations.
 func TestWatchFromTheBeginning(t *testing.T) {
-	c := besideOthers(t, testcluster.Options{Nodes: 3, Configure: patient(newArchive(t))})
+	c := newParallelCluster(t, testcluster.Options{Nodes: 3, Configure: withLongRequestTimeout(newArchive(t))})
 	from := c.Client()
 	set := func(key, value string, opts ...client.CallOption) {
 		t.Helper()
@@ -235,7 +235,7 @@ func TestWatchFromTheBeginning(t *testing.T) {
 			}
 		}
 	}
-	c.archiving(true)
+	c.setArchiving(true)
 	w := c.watch(from, "", client.WatchOptions{Beginning: true, Prefix: []byte("a")})
 	if got := w.values(); !maps.Equal(got, want) {
 		t.Errorf("%d items at first, want %d", len(got), len(want))
@@ -253,7 +253,7 @@ func TestWatchFromTheBeginning(t *testing.T) {
 	set("a0010", "expired", client.TTL(time.Millisecond))
 	delete(want, "a0010")
 	set("b", "not watched")
-	w.reaches(time.Now())
+	w.waitCheckpointAfter(time.Now())
 	w.stop()
 	if got := w.values(); !maps.Equal(got, want) {
 		t.Errorf("%d items, want %d", len(got), len(want))
@@ -272,8 +272,8 @@ func TestWatchFromTheBeginning(t *testing.T) {
 // TestWatchOfALargeItem does not run in parallel, because under the race detector its value starves
 // other test clusters for seconds.
 func TestWatchOfALargeItem(t *testing.T) {
-	c := newCluster(t, testcluster.Options{Nodes: 1, Configure: patient(newArchive(t))})
-	c.archiving(true)
+	c := newCluster(t, testcluster.Options{Nodes: 1, Configure: withLongRequestTimeout(newArchive(t))})
+	c.setArchiving(true)
 	from := c.Client()
 	large := strings.Repeat("large", 1<<20) // exceeds gRPC's default message size limit
 	set := func(value string) {
@@ -287,15 +287,15 @@ func TestWatchOfALargeItem(t *testing.T) {
 		t.Error("it is not there at first")
 	}
 	set("another" + large)
-	w.reaches(time.Now())
+	w.waitCheckpointAfter(time.Now())
 	if w.values()["a"] != "another"+large {
 		t.Error("its change is not there")
 	}
 }
 
-func TestWatchRefuses(t *testing.T) {
-	c := besideOthers(t, testcluster.Options{Nodes: 1, Configure: patient(newArchive(t))})
-	c.archiving(true)
+func TestWatchRejectsInvalidRequests(t *testing.T) {
+	c := newParallelCluster(t, testcluster.Options{Nodes: 1, Configure: withLongRequestTimeout(newArchive(t))})
+	c.setArchiving(true)
 	from := c.Client()
 	for what, o := range map[string]struct {
 		bucket string
@@ -321,14 +321,14 @@ func TestWatchRefuses(t *testing.T) {
 // TestWatchOfARestoredBucket checks that a watch cannot resume from before a restore, because
 // restored items produce no events.
 func TestWatchOfARestoredBucket(t *testing.T) {
-	c := besideOthers(t, testcluster.Options{Nodes: 1, Configure: patient(newArchive(t))})
-	c.archiving(true)
-	c.archived(0)
+	c := newParallelCluster(t, testcluster.Options{Nodes: 1, Configure: withLongRequestTimeout(newArchive(t))})
+	c.setArchiving(true)
+	c.waitArchived(0)
 	c.createBucket(&pb.Bucket{Name: "from"})
 	before := time.Now()
 	c.put(0, &pb.PutRequest{Bucket: "from", Key: key("k", ""), Value: []byte("v")})
-	c.archived(0)
-	c.restored(0, &pb.RestoreBucketRequest{Bucket: "from", To: "to"})
+	c.waitArchived(0)
+	c.restoreAndWait(0, &pb.RestoreBucketRequest{Bucket: "from", To: "to"})
 	from := c.Client()
 	for changes, err := range from.Watch(t.Context(), "to", client.WatchOptions{From: before}) {
 		if !errors.Is(err, client.ErrWatchTooOld) {
@@ -337,7 +337,7 @@ func TestWatchOfARestoredBucket(t *testing.T) {
 	}
 	w := c.watch(from, "to", client.WatchOptions{Beginning: true})
 	c.put(0, &pb.PutRequest{Bucket: "to", Key: key("new", ""), Value: []byte("v")})
-	w.reaches(time.Now())
+	w.waitCheckpointAfter(time.Now())
 	if got, want := w.values(), map[string]string{"k": "v", "new": "v"}; !maps.Equal(got, want) {
 		t.Errorf("%v, want %v", got, want)
 	}

@@ -18,12 +18,12 @@ func TestWatermarksDuringPartitionSplit(t *testing.T) {
 	const changed = 5
 	stable := n.Ring()
 	first, last := stable.PartitionRange(changed)
-	c.hear(c.leaving(3, 2), 0)
+	c.deliverEpoch(c.leaveEpoch(3, 2), 0)
 	cut := n.Ring()
 	if cut.Partitions() != 2*jointPartitions {
 		t.Fatalf("%d partitions", cut.Partitions())
 	}
-	floor, err := n.Stamp()
+	floor, err := n.NextHLC()
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -31,16 +31,16 @@ func TestWatermarksDuringPartitionSplit(t *testing.T) {
 		t.Helper()
 		for p := range cut.Partitions() {
 			at, _ := cut.PartitionRange(p)
-			if got := n.Floor(at) == floor; got != (within == (at >= first && at <= last)) {
+			if got := n.LowWatermarkAt(at) == floor; got != (within == (at >= first && at <= last)) {
 				t.Errorf("partition %d of %d is vouched for: %v", p, cut.Partitions(), got)
 			}
 		}
 	}
-	if err := n.VouchFor(t.Context(), first, last, floor); err != nil {
+	if err := n.AdvanceLowWatermark(t.Context(), first, last, floor); err != nil {
 		t.Fatal(err)
 	}
 	want(true)
-	if err := n.VouchFor(t.Context(), 0, math.MaxUint64, floor); err != nil {
+	if err := n.AdvanceLowWatermark(t.Context(), 0, math.MaxUint64, floor); err != nil {
 		t.Fatal(err)
 	}
 	_ = n.DropPartition(t.Context(), stable, changed) // the epoch is stale, so the items are kept
@@ -55,7 +55,7 @@ func TestRebuildDuringPartitionSplit(t *testing.T) {
 	n := c.Node(0)
 	c.Stop(1)
 	c.Stop(2)
-	n.RebuildAll()
+	n.SimulateDiskRollback()
 	stable := n.Ring()
 	cut, err := ring.Split(stable.Base, 2*jointPartitions, stable.Base.Version()+1)
 	if err != nil {
@@ -65,11 +65,11 @@ func TestRebuildDuringPartitionSplit(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	c.hear(joint, 0)
-	if !n.RebuildFurther(t.Context(), stable, 5) {
+	c.deliverEpoch(joint, 0)
+	if !n.ResumeRebuild(t.Context(), stable, 5) {
 		t.Error("partition 5 of 32 is taken to be rebuilt: partition 5 of 16 was compared")
 	}
-	if n.RebuildFurther(t.Context(), joint, 5) {
+	if n.ResumeRebuild(t.Context(), joint, 5) {
 		t.Error("partition 5 of 32 was compared and is still being rebuilt: this shows nothing")
 	}
 }

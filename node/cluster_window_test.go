@@ -19,12 +19,12 @@ func TestNoRepairOutsideOfTheWindow(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	c := besideOthers(t, testcluster.Options{Configure: func(_ int, cfg *config.Config) {
+	c := newParallelCluster(t, testcluster.Options{Configure: func(_ int, cfg *config.Config) {
 		cfg.RepairInterval, cfg.RepairWindow = time.Second, later
 	}})
 	exchanges := func(nodes ...int) (sum int) {
 		for _, i := range nodes {
-			sum += c.repairedBy(i, "exchanges_total")
+			sum += c.repairMetric(i, "exchanges_total")
 		}
 		return sum
 	}
@@ -32,7 +32,7 @@ func TestNoRepairOutsideOfTheWindow(t *testing.T) {
 	if n := exchanges(0, 1, 2, 3, 4); n != 0 {
 		t.Errorf("%d exchanges outside of the window", n)
 	}
-	if got := c.ended(0, c.startRepair(0, &pb.StartRepairRequest{}).GetId()); got.GetState() != pb.TaskState_TASK_STATE_DONE || exchanges(0, 1) == 0 {
+	if got := c.waitTask(0, c.startRepair(0, &pb.StartRepairRequest{}).GetId()); got.GetState() != pb.TaskState_TASK_STATE_DONE || exchanges(0, 1) == 0 {
 		t.Errorf("%v", got)
 	}
 }

@@ -14,9 +14,9 @@ import (
 	"github.com/starling-db/starling/test/long"
 )
 
-// departs waits until a node stops because it has left the cluster, and reports whether its data
+// waitDeparted waits until a node stops because it has left the cluster, and reports whether its data
 // directory was then wiped.
-func (c *cluster) departs(i int) (renewed bool) {
+func (c *cluster) waitDeparted(i int) (renewed bool) {
 	c.t.Helper()
 	n := c.Node(i)
 	select {
@@ -35,9 +35,9 @@ func (c *cluster) departs(i int) (renewed bool) {
 	return renewed
 }
 
-// stays starts a node and checks that it keeps running, and keeps its data, over several ring check
+// startAndCheckNotWiped starts a node and checks that it keeps running, and keeps its data, over several ring check
 // intervals.
-func (c *cluster) stays(i int, why string) {
+func (c *cluster) startAndCheckNotWiped(i int, why string) {
 	c.t.Helper()
 	id := c.ID(i)
 	c.Start(i)
@@ -60,33 +60,33 @@ func (c *cluster) stays(i int, why string) {
 
 // A node leaves and restarts with its old data, with archiving enabled. It wipes the data only
 // after a member has learned of its departure, and can then rejoin.
-func TestRenewal(t *testing.T) {
+func TestWipeAndRejoin(t *testing.T) {
 	long.Test(t)
-	archived := patient(newArchive(t))
-	c := besideOthers(t, testcluster.Options{Nodes: 3, SpareNodes: 1, Configure: func(i int, cfg *config.Config) {
+	archived := withLongRequestTimeout(newArchive(t))
+	c := newParallelCluster(t, testcluster.Options{Nodes: 3, SpareNodes: 1, Configure: func(i int, cfg *config.Config) {
 		archived(i, cfg)
 		cfg.Renew = true
 	}})
-	c.archiving(true)
-	c.joined(3)
+	c.setArchiving(true)
+	c.startSpareNodes(3)
 	c.apply(0, c.change(pb.RingChange_KIND_ADD, 3))
 	for i := range 50 {
 		c.put(i%4, &pb.PutRequest{Key: key(fmt.Sprint("item-", i), ""), Value: fmt.Append(nil, i), Options: &pb.WriteOptions{W: all}})
 	}
 	c.Crash(3)
-	c.stays(3, "a member that was dead")
+	c.startAndCheckNotWiped(3, "a member that was dead")
 	c.apply(0, c.change(pb.RingChange_KIND_LEAVE, 3))
-	if c.departs(3) {
+	if c.waitDeparted(3) {
 		t.Error("the data was deleted by the process that was a member")
 	}
 	c.Isolate(3)
-	c.stays(3, "nobody answers")
+	c.startAndCheckNotWiped(3, "nobody answers")
 	before := c.ID(3)
 	c.Heal()
-	if !c.departs(3) {
+	if !c.waitDeparted(3) {
 		t.Error("the data stays, though the node had left before its start")
 	}
-	c.joined(3)
+	c.startSpareNodes(3)
 	if c.ID(3) == before {
 		t.Error("the node has its old id")
 	}
@@ -102,11 +102,11 @@ func TestRenewal(t *testing.T) {
 // addresses.
 func TestNoWipeInAnotherCluster(t *testing.T) {
 	long.Test(t)
-	c := besideOthers(t, testcluster.Options{Nodes: 3, SpareNodes: 1, Configure: func(_ int, cfg *config.Config) { cfg.Renew = true }})
-	c.joined(3)
+	c := newParallelCluster(t, testcluster.Options{Nodes: 3, SpareNodes: 1, Configure: func(_ int, cfg *config.Config) { cfg.Renew = true }})
+	c.startSpareNodes(3)
 	c.apply(0, c.change(pb.RingChange_KIND_ADD, 3))
 	c.apply(0, c.change(pb.RingChange_KIND_LEAVE, 3))
-	c.departs(3)
+	c.waitDeparted(3)
 	for i := range 3 {
 		c.Stop(i)
 		c.Wipe(i)
@@ -115,7 +115,7 @@ func TestNoWipeInAnotherCluster(t *testing.T) {
 		c.Start(i)
 	}
 	c.WaitReady()
-	c.stays(3, "another cluster")
+	c.startAndCheckNotWiped(3, "another cluster")
 }
 
 // A departed node that holds hints for a down node keeps its data across restarts, whether it left
@@ -124,7 +124,7 @@ func TestNoWipeWithPendingHints(t *testing.T) {
 	long.Test(t)
 	for _, kind := range []pb.RingChange_Kind{pb.RingChange_KIND_LEAVE, pb.RingChange_KIND_REMOVE} {
 		t.Run(kind.String(), func(t *testing.T) {
-			c := besideOthers(t, testcluster.Options{Configure: func(i int, cfg *config.Config) {
+			c := newParallelCluster(t, testcluster.Options{Configure: func(i int, cfg *config.Config) {
 				// n4 and n5 share no partition.
 				cfg.Renew, cfg.Zone = true, []string{"a", "b", "c", "c", "c"}[i]
 			}})
@@ -147,13 +147,13 @@ func TestNoWipeWithPendingHints(t *testing.T) {
 			c.apply(0, c.change(kind, 3))
 			for range 2 {
 				c.Stop(3)
-				c.stays(3, "it keeps hints for n5")
+				c.startAndCheckNotWiped(3, "it keeps hints for n5")
 			}
 			c.Start(4)
 			// The process that handed off the hints may leave the wipe to the next.
-			if !c.departs(3) {
+			if !c.waitDeparted(3) {
 				c.Start(3)
-				if !c.departs(3) {
+				if !c.waitDeparted(3) {
 					t.Error("the data stays, and nobody needs it")
 				}
 			}

@@ -27,12 +27,12 @@ func TestDrillMetrics(t *testing.T) {
 		defer func() { must(t, cl.Close()) }()
 		want := func(when string, age time.Duration, failed, rpo, rto float64) {
 			t.Helper()
-			got := figureOf(t, c, "drill_age_seconds")
+			got := readMetric(t, c, "drill_age_seconds")
 			if got < age.Seconds()-1 || got > age.Seconds()+1 {
 				t.Errorf("%s: the last drill was %v s ago, want %v", when, got, age)
 			}
 			for name, want := range map[string]float64{"drill_failed": failed, "buckets_rpo_missed": rpo, "buckets_rto_missed": rto} {
-				if got := figureOf(t, c, name); got != want {
+				if got := readMetric(t, c, name); got != want {
 					t.Errorf("%s: %s is %v, want %v", when, name, got, want)
 				}
 			}

@@ -33,8 +33,8 @@ func (n *Node) BucketID(name string) uint64 {
 // Ring returns the node's current ring epoch.
 func (n *Node) Ring() *ring.Epoch { return n.metadataManager.Epoch() }
 
-// Hear merges a committed epoch into the node's cluster metadata, as if it had arrived by gossip.
-func (n *Node) Hear(ctx context.Context, e *ring.Epoch) error {
+// DeliverEpoch merges a committed epoch into the node's cluster metadata, as if it had arrived by gossip.
+func (n *Node) DeliverEpoch(ctx context.Context, e *ring.Epoch) error {
 	doc := new(pb.ClusterDocument)
 	if err := proto.Unmarshal(n.metadataManager.EncodedDocument(), doc); err != nil {
 		return err
@@ -48,9 +48,9 @@ func (n *Node) Hear(ctx context.Context, e *ring.Epoch) error {
 	return err
 }
 
-// Heard reports whether this node has recorded the latest HLC upper bound of the other node's
+// KnowsClockBoundOf reports whether this node has recorded the latest HLC upper bound of the other node's
 // current process.
-func (n *Node) Heard(other *Node) bool {
+func (n *Node) KnowsClockBoundOf(other *Node) bool {
 	return n.rollbackDetector.PeerClockBound(other.id, other.store.ProcessID()) >= other.store.HLCBound()
 }
 
@@ -63,25 +63,25 @@ func (n *Node) SendHint(ctx context.Context, to ring.NodeID, epoch uint64, item 
 	return err
 }
 
-// Blocked polls the other nodes and returns the conditions that block the commit of the current
+// RebalanceBlockers polls the other nodes and returns the conditions that block the commit of the current
 // rebalance.
-func (n *Node) Blocked(ctx context.Context) []ring.Block {
+func (n *Node) RebalanceBlockers(ctx context.Context) []ring.Block {
 	return n.rangeStreamer.PollCommitBlockers(ctx, transfer.NewTracker(n.metadataManager.Epoch(),
 		n.metadataManager.Snapshot().DistinctQuorums()))
 }
 
-// AskPage requests the first page of partition p at N=3 from source, tagging the request with the
+// FetchFirstPage requests the first page of partition p at N=3 from source, tagging the request with the
 // given epoch.
-func (n *Node) AskPage(ctx context.Context, source ring.NodeID, epoch uint64, p int) error {
+func (n *Node) FetchFirstPage(ctx context.Context, source ring.NodeID, epoch uint64, p int) error {
 	first, last := n.metadataManager.Epoch().PartitionRange(p)
 	_, err := n.rangeStreamer.FetchPage(ctx, source, epoch,
 		&pb.PullRange{N: 3, FirstToken: uint64(first), LastToken: uint64(last)})
 	return err
 }
 
-// ToldIncomplete reads an item at N=3 from a peer and then scans its bucket. It reports which of
+// PeerReportsIncomplete reads an item at N=3 from a peer and then scans its bucket. It reports which of
 // the replies mark the peer as incomplete.
-func (n *Node) ToldIncomplete(ctx context.Context, by ring.NodeID, item causal.ItemKey) (read, scan bool, err error) {
+func (n *Node) PeerReportsIncomplete(ctx context.Context, by ring.NodeID, item causal.ItemKey) (read, scan bool, err error) {
 	epoch := n.metadataManager.Epoch().Number
 	one, err := workers.Await(func(done func(coordinator.ReadReply, error)) {
 		n.replicas.Read(ctx, by, coordinator.ReadRequest{Item: item, Group: 3, Epoch: epoch}, done)
@@ -93,12 +93,12 @@ func (n *Node) ToldIncomplete(ctx context.Context, by ring.NodeID, item causal.I
 	return one.Incomplete, all.Incomplete, err
 }
 
-// Pulling returns the progress of the node's range streaming.
-func (n *Node) Pulling() transfer.Progress { return n.rangeStreamer.StreamProgress() }
+// StreamingProgress returns the progress of the node's range streaming.
+func (n *Node) StreamingProgress() transfer.Progress { return n.rangeStreamer.StreamProgress() }
 
-// Vouch asks the node to close a timestamp, as the leader of a watermark round at the current epoch
+// CloseTimestampThrough asks the node to close a timestamp, as the leader of a watermark round at the current epoch
 // would.
-func (n *Node) Vouch(ctx context.Context, through causal.HLC) error {
+func (n *Node) CloseTimestampThrough(ctx context.Context, through causal.HLC) error {
 	at, err := n.clockGuard.NowAfter(through)
 	if err == nil {
 		_, err = n.watermarkRounds.CloseTimestamp(ctx, n.peers.EpochNumber(),
@@ -107,30 +107,30 @@ func (n *Node) Vouch(ctx context.Context, through causal.HLC) error {
 	return err
 }
 
-// Stamp returns a new timestamp from the node's HLC.
-func (n *Node) Stamp() (causal.HLC, error) { return n.clockGuard.NowAfter(0) }
+// NextHLC returns a new timestamp from the node's HLC.
+func (n *Node) NextHLC() (causal.HLC, error) { return n.clockGuard.NowAfter(0) }
 
-// GiveUp declares another node permanently dead.
-func (n *Node) GiveUp(ctx context.Context, id ring.NodeID) error {
+// DeclarePeerDead declares another node permanently dead.
+func (n *Node) DeclarePeerDead(ctx context.Context, id ring.NodeID) error {
 	return n.metadataManager.DeclareDead(ctx, false, id)
 }
 
-// HoldClaims blocks changes to the node's replica watermarks until release is called.
-func (n *Node) HoldClaims() (release func()) {
+// LockWatermarks blocks changes to the node's replica watermarks until release is called.
+func (n *Node) LockWatermarks() (release func()) {
 	return n.watermarkGuard.Lock()
 }
 
-// RebuildAll simulates the detection of a disk rollback, which makes the node rebuild all its
+// SimulateDiskRollback simulates the detection of a disk rollback, which makes the node rebuild all its
 // replicas.
-func (n *Node) RebuildAll() {
+func (n *Node) SimulateDiskRollback() {
 	if n.rollbackDetector.CheckClockRollback(n.store.HLCBound()) {
 		n.rollbackDetector.HandleRollback()
 	}
 }
 
-// VouchFor advances the low watermark of a token range at N=3, as if the range had been fully
+// AdvanceLowWatermark advances the low watermark of a token range at N=3, as if the range had been fully
 // streamed.
-func (n *Node) VouchFor(ctx context.Context, first, last ring.Token, floor causal.HLC) error {
+func (n *Node) AdvanceLowWatermark(ctx context.Context, first, last ring.Token, floor causal.HLC) error {
 	w := transfer.Task{Transfer: storage.Transfer{First: uint64(first), Last: uint64(last), Group: 3}}
 	return n.watermarks.AdvanceStreamedWatermarks(ctx, []transfer.WatermarkUpdate{{Task: w, LowWatermark: floor}})
 }
@@ -143,14 +143,14 @@ func (n *Node) DropPartition(ctx context.Context, e *ring.Epoch, p int) error {
 	return err
 }
 
-// Floor returns the node's low watermark at N=3 for the partition that contains a token.
-func (n *Node) Floor(t ring.Token) causal.HLC {
+// LowWatermarkAt returns the node's low watermark at N=3 for the partition that contains a token.
+func (n *Node) LowWatermarkAt(t ring.Token) causal.HLC {
 	return n.store.WatermarksFor(3, uint64(t)).LowWatermark
 }
 
-// RebuildFurther resumes a rebuild in which only partition p of epoch e, at N=3, has been compared
+// ResumeRebuild resumes a rebuild in which only partition p of epoch e, at N=3, has been compared
 // with all nodes. It reports whether the partition that now has number p is still rebuilding.
-func (n *Node) RebuildFurther(ctx context.Context, e *ring.Epoch, p int) bool {
+func (n *Node) ResumeRebuild(ctx context.Context, e *ring.Epoch, p int) bool {
 	r := antientropy.NewRebuild(0)
 	for _, m := range e.Base.Members() {
 		r.MarkSynced(m.ID, 0, true)
@@ -167,8 +167,8 @@ func (n *Node) ProgressAtStart() *pb.MoveProgress {
 	return n.rangeStreamer.ProgressForEpochs(0, 0)
 }
 
-// TakeRoom reserves the entire memory quota for large requests until giveBack is called.
-func (n *Node) TakeRoom(t interface{ Fatal(...any) }) (giveBack func()) {
+// ExhaustMemoryQuota reserves the entire memory quota for large requests until giveBack is called.
+func (n *Node) ExhaustMemoryQuota(t interface{ Fatal(...any) }) (giveBack func()) {
 	var s inflight.Reservation
 	ctx, cancel := context.WithTimeout(context.Background(), time.Minute)
 	defer cancel()
@@ -193,8 +193,8 @@ func (n *Node) Change(ctx context.Context, req coordinator.ChangeRequest) (coord
 	return n.coordinator.Change(ctx, req)
 }
 
-// GetLatest performs a linearizable read with this node as the coordinator.
-func (n *Node) GetLatest(ctx context.Context, req coordinator.GetRequest) (coordinator.GetResult, error) {
+// ReadLinearizable performs a linearizable read with this node as the coordinator.
+func (n *Node) ReadLinearizable(ctx context.Context, req coordinator.GetRequest) (coordinator.GetResult, error) {
 	return n.coordinator.GetLinearizable(ctx, req)
 }
 

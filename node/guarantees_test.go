@@ -14,11 +14,11 @@ import (
 // KV method.
 func TestGuaranteesPermissions(t *testing.T) {
 	t.Parallel()
-	g, key := startGuarded(t, asItIs), itemKey("k")
+	g, key := startSecureNode(t, keepDefaultConfig), itemKey("k")
 	for _, granted := range []pb.Right{pb.Right_RIGHT_READ, pb.Right_RIGHT_WRITE, pb.Right_RIGHT_DELETE} {
 		name := "user" + string(rune('a'+granted))
 		g.grant(&pb.Grant{To: name, Right: granted, Bucket: "default"})
-		service := pb.NewGuaranteesClient(g.conn(g.as(user(name), time.Hour)))
+		service := pb.NewGuaranteesClient(g.conn(g.tlsConfigFor(user(name), time.Hour)))
 		for req, needed := range map[*pb.GuaranteedRequest]pb.Right{
 			{}: pb.Right_RIGHT_UNSPECIFIED,
 			{Request: &pb.GuaranteedRequest_Get{Get: &pb.GetRequest{Key: key}}}:          pb.Right_RIGHT_READ,

@@ -19,20 +19,20 @@ import (
 	pb "github.com/starling-db/starling/proto/starling/v1"
 )
 
-// guarded is a single-node cluster that requires TLS and enforces permissions.
-type guarded struct {
+// secureNode is a single-node cluster that requires TLS and enforces permissions.
+type secureNode struct {
 	*Node
 	t         testing.TB
 	authority *identity.Authority
 	ca        []byte
 }
 
-func startGuarded(t testing.TB, change func(*config.Config)) *guarded {
+func startSecureNode(t testing.TB, change func(*config.Config)) *secureNode {
 	t.Helper()
-	return startGuardedWith(t, Options{}, change)
+	return startSecureNodeWith(t, Options{}, change)
 }
 
-func startGuardedWith(t testing.TB, o Options, change func(*config.Config)) *guarded {
+func startSecureNodeWith(t testing.TB, o Options, change func(*config.Config)) *secureNode {
 	t.Helper()
 	ca, err := identity.NewAuthority("starling", time.Now())
 	if err != nil {
@@ -57,20 +57,22 @@ func startGuardedWith(t testing.TB, o Options, change func(*config.Config)) *gua
 	case <-time.After(time.Minute):
 		t.Fatal(n.status.NotReadyReason())
 	}
-	return &guarded{n, t, authority, ca.Cert}
+	return &secureNode{n, t, authority, ca.Cert}
 }
 
-func asItIs(*config.Config) {}
+func keepDefaultConfig(*config.Config) {}
 
-// in returns a view of the node that reports failures to the subtest t.
-func (g *guarded) in(t testing.TB) *guarded { return &guarded{g.Node, t, g.authority, g.ca} }
+// forSubtest returns a view of the node that reports failures to the subtest t.
+func (g *secureNode) forSubtest(t testing.TB) *secureNode {
+	return &secureNode{g.Node, t, g.authority, g.ca}
+}
 
 // kv returns a KV client that authenticates as the named user.
-func (g *guarded) kv(name string) pb.KVClient {
-	return pb.NewKVClient(g.conn(g.as(user(name), time.Hour)))
+func (g *secureNode) kv(name string) pb.KVClient {
+	return pb.NewKVClient(g.conn(g.tlsConfigFor(user(name), time.Hour)))
 }
 
-func (g *guarded) grant(all ...*pb.Grant) {
+func (g *secureNode) grant(all ...*pb.Grant) {
 	g.t.Helper()
 	if err := g.accessControl.Manager().GrantOrRevoke(all, false); err != nil {
 		g.t.Fatal(err)
@@ -90,9 +92,9 @@ func member(name string) identity.Name {
 	return identity.Name{Cluster: "starling", Kind: identity.Node, Name: name}
 }
 
-// as returns a client TLS configuration with a certificate for who, issued by the cluster's CA. If
+// tlsConfigFor returns a client TLS configuration with a certificate for who, issued by the cluster's CA. If
 // who is zero, it has no certificate.
-func (g *guarded) as(who identity.Name, life time.Duration) *tls.Config {
+func (g *secureNode) tlsConfigFor(who identity.Name, life time.Duration) *tls.Config {
 	g.t.Helper()
 	c := &tls.Config{InsecureSkipVerify: true}
 	if who.IsZero() {
@@ -113,7 +115,7 @@ func (g *guarded) as(who identity.Name, life time.Duration) *tls.Config {
 }
 
 // conn opens a connection to the client port.
-func (g *guarded) conn(c *tls.Config) *grpc.ClientConn {
+func (g *secureNode) conn(c *tls.Config) *grpc.ClientConn {
 	g.t.Helper()
 	conn, err := grpc.NewClient(g.Addrs().Client, grpc.WithTransportCredentials(credentials.NewTLS(c)))
 	if err != nil {
@@ -124,14 +126,14 @@ func (g *guarded) conn(c *tls.Config) *grpc.ClientConn {
 }
 
 // ports returns the node's listening addresses by port name.
-func (g *guarded) ports() map[string]string {
+func (g *secureNode) ports() map[string]string {
 	a := g.Addrs()
 	return map[string]string{"client": a.Client, "peer": a.Peer, "gossip": a.Gossip, "http": a.HTTP}
 }
 
-// ends reports whether the peer closes a connection within the timeout. It discards any data
+// closedWithin reports whether the peer closes a connection within the timeout. It discards any data
 // received.
-func ends(conn net.Conn, in time.Duration) bool {
+func closedWithin(conn net.Conn, in time.Duration) bool {
 	_ = conn.SetReadDeadline(time.Now().Add(in))
 	_, err := io.Copy(io.Discard, conn)
 	return !errors.Is(err, os.ErrDeadlineExceeded)

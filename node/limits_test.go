@@ -10,11 +10,11 @@ import (
 	"github.com/starling-db/starling/node/telemetry"
 )
 
-// TestSlowHandshakesEnd checks that every port closes a connection whose handshake stalls, and that
+// TestStalledHandshakesTimeOut checks that every port closes a connection whose handshake stalls, and that
 // the client-facing ports count it.
-func TestSlowHandshakesEnd(t *testing.T) {
+func TestStalledHandshakesTimeOut(t *testing.T) {
 	t.Parallel()
-	g := startGuarded(t, asItIs)
+	g := startSecureNode(t, keepDefaultConfig)
 	type open struct {
 		name string
 		conn net.Conn
@@ -35,7 +35,7 @@ func TestSlowHandshakesEnd(t *testing.T) {
 		}
 	}
 	for _, o := range all {
-		if !ends(o.conn, 30*time.Second) {
+		if !closedWithin(o.conn, 30*time.Second) {
 			t.Errorf("%s: still open after %v", o.name, time.Since(began))
 		}
 	}

@@ -49,20 +49,20 @@ func (l *lockedBuffer) String() string {
 	return l.b.String()
 }
 
-// withLogins is a single-node cluster that requires authentication and supports password logins.
-type withLogins struct {
-	*guarded
+// loginNode is a single-node cluster that requires authentication and supports password logins.
+type loginNode struct {
+	*secureNode
 	log lockedBuffer
 	// Certificate directories. Both contain the CA certificate; admin also contains the certificate
 	// and key of the admin user.
-	admin, anybody string
+	admin, caOnlyDir string
 }
 
-func startWithLogins(t *testing.T, changes ...func(*config.Config)) *withLogins {
+func startLoginNode(t *testing.T, changes ...func(*config.Config)) *loginNode {
 	t.Helper()
-	g := &withLogins{admin: t.TempDir(), anybody: t.TempDir()}
+	g := &loginNode{admin: t.TempDir(), caOnlyDir: t.TempDir()}
 	logger := slog.New(slog.NewTextHandler(&g.log, &slog.HandlerOptions{Level: slog.LevelDebug}))
-	g.guarded = startGuardedWith(t, Options{Logger: logger}, func(c *config.Config) {
+	g.secureNode = startSecureNodeWith(t, Options{Logger: logger}, func(c *config.Config) {
 		for _, change := range changes {
 			change(c)
 		}
@@ -72,18 +72,18 @@ func startWithLogins(t *testing.T, changes ...func(*config.Config)) *withLogins 
 		t.Fatal(err)
 	}
 	for path, text := range map[string][]byte{
-		filepath.Join(g.anybody, "ca.crt"): g.ca, filepath.Join(g.admin, "ca.crt"): g.ca,
+		filepath.Join(g.caOnlyDir, "ca.crt"): g.ca, filepath.Join(g.admin, "ca.crt"): g.ca,
 		filepath.Join(g.admin, "admin.crt"): admin.Cert, filepath.Join(g.admin, "admin.key"): admin.Key,
 	} {
 		if err := os.WriteFile(path, text, 0o600); err != nil {
 			t.Fatal(err)
 		}
 	}
-	g.until("the node has a key", func() bool { return len(g.accessControl.Manager().Keys()) > 0 })
+	g.waitUntil("the node has a key", func() bool { return len(g.accessControl.Manager().Keys()) > 0 })
 	return g
 }
 
-func (g *withLogins) until(what string, is func() bool) {
+func (g *loginNode) waitUntil(what string, is func() bool) {
 	g.t.Helper()
 	for began := time.Now(); !is(); time.Sleep(10 * time.Millisecond) {
 		if time.Since(began) > time.Minute {
@@ -93,7 +93,7 @@ func (g *withLogins) until(what string, is func() bool) {
 }
 
 // open opens a client with a directory of certificates.
-func (g *withLogins) open(dir string, opts ...client.Option) (*client.Client, error) {
+func (g *loginNode) open(dir string, opts ...client.Option) (*client.Client, error) {
 	security, err := client.LoadTLS(dir)
 	if err != nil {
 		return nil, err
@@ -105,7 +105,7 @@ func (g *withLogins) open(dir string, opts ...client.Option) (*client.Client, er
 	return c, err
 }
 
-func (g *withLogins) mustOpen(dir string, opts ...client.Option) *client.Client {
+func (g *loginNode) mustOpen(dir string, opts ...client.Option) *client.Client {
 	g.t.Helper()
 	c, err := g.open(dir, opts...)
 	if err != nil {
@@ -115,9 +115,9 @@ func (g *withLogins) mustOpen(dir string, opts ...client.Option) *client.Client 
 }
 
 // get sends a GET request to the HTTP port, with a bearer token unless token is empty.
-func (g *withLogins) get(path, token string) (code int, body string) {
+func (g *loginNode) get(path, token string) (code int, body string) {
 	g.t.Helper()
-	security, err := client.LoadTLS(g.anybody)
+	security, err := client.LoadTLS(g.caOnlyDir)
 	if err != nil {
 		g.t.Fatal(err)
 	}
@@ -142,9 +142,9 @@ func (g *withLogins) get(path, token string) (code int, body string) {
 }
 
 // stream opens a raw stream with a fixed token that is never refreshed.
-func (g *withLogins) stream(token string) grpc.BidiStreamingClient[reflectionpb.ServerReflectionRequest, reflectionpb.ServerReflectionResponse] {
+func (g *loginNode) stream(token string) grpc.BidiStreamingClient[reflectionpb.ServerReflectionRequest, reflectionpb.ServerReflectionResponse] {
 	g.t.Helper()
-	security, err := client.LoadTLS(g.anybody)
+	security, err := client.LoadTLS(g.caOnlyDir)
 	if err != nil {
 		g.t.Fatal(err)
 	}
@@ -160,7 +160,7 @@ func (g *withLogins) stream(token string) grpc.BidiStreamingClient[reflectionpb.
 	return stream
 }
 
-func says(s string) func(context.Context) (string, error) {
+func staticSecret(s string) func(context.Context) (string, error) {
 	return func(context.Context) (string, error) { return s, nil }
 }
 
@@ -168,7 +168,7 @@ func says(s string) func(context.Context) (string, error) {
 // until a password change invalidates the token.
 func TestTokenAuthentication(t *testing.T) {
 	const password = "correct horse battery"
-	g, ctx := startWithLogins(t), t.Context()
+	g, ctx := startLoginNode(t), t.Context()
 	admin := g.mustOpen(g.admin)
 	if err := admin.SetPassword(ctx, "ann", password); err != nil {
 		t.Fatal(err)
@@ -178,7 +178,7 @@ func TestTokenAuthentication(t *testing.T) {
 		t.Fatal(err)
 	}
 	var logins int
-	ann := g.mustOpen(g.anybody, client.WithLogin("ann", func(context.Context) (string, error) { logins++; return password, nil }))
+	ann := g.mustOpen(g.caOnlyDir, client.WithLogin("ann", func(context.Context) (string, error) { logins++; return password, nil }))
 	key := client.Key{Partition: []byte("k")}
 	for range 20 {
 		if _, err := ann.Put(ctx, "default", key, []byte("v")); err != nil {
@@ -204,9 +204,15 @@ func TestTokenAuthentication(t *testing.T) {
 		"a longer token":    func() error { _, err := ann.CreateToken(ctx, "ann", 24*time.Hour); return err }(),
 		"her own password":  ann.SetPassword(ctx, "ann", password),
 		"with a wrong one":  ann.ChangePassword(ctx, "ann", "battery horse", password),
-		"a wrong password":  func() error { _, err := g.open(g.anybody, client.WithLogin("ann", says("wrong"))); return err }(),
-		"no token":          func() error { _, err := g.mustOpen(g.anybody).Get(ctx, "default", key); return err }(),
-		"a forged token":    func() error { _, err := g.open(g.anybody, client.WithToken(says(token.Text()+"A"))); return err }(),
+		"a wrong password": func() error {
+			_, err := g.open(g.caOnlyDir, client.WithLogin("ann", staticSecret("wrong")))
+			return err
+		}(),
+		"no token": func() error { _, err := g.mustOpen(g.caOnlyDir).Get(ctx, "default", key); return err }(),
+		"a forged token": func() error {
+			_, err := g.open(g.caOnlyDir, client.WithToken(staticSecret(token.Text()+"A")))
+			return err
+		}(),
 	} {
 		if !errors.Is(err, client.ErrPermission) {
 			t.Errorf("%s: %v", what, err)
@@ -214,11 +220,11 @@ func TestTokenAuthentication(t *testing.T) {
 	}
 	// A token determines the caller's identity, even if the connection has another user's
 	// certificate.
-	if _, err := g.mustOpen(g.admin, client.WithToken(says(token.Text()))).ListRights(ctx); !errors.Is(err, client.ErrPermission) {
+	if _, err := g.mustOpen(g.admin, client.WithToken(staticSecret(token.Text()))).ListRights(ctx); !errors.Is(err, client.ErrPermission) {
 		t.Errorf("admin's certificate with ann's token: %v", err)
 	}
 
-	byToken := g.mustOpen(g.anybody, client.WithToken(says(token.Text())))
+	byToken := g.mustOpen(g.caOnlyDir, client.WithToken(staticSecret(token.Text())))
 	stream := g.stream(token.Text())
 	ask := func() error {
 		if err := stream.Send(&reflectionpb.ServerReflectionRequest{MessageRequest: &reflectionpb.ServerReflectionRequest_ListServices{}}); err != nil {
@@ -244,14 +250,14 @@ func TestTokenAuthentication(t *testing.T) {
 	}
 }
 
-// TestNewToken checks that a client keeps working when its token expires, by getting a new one from
+// TestTokenRefresh checks that a client keeps working when its token expires, by getting a new one from
 // its callback.
-func TestNewToken(t *testing.T) {
+func TestTokenRefresh(t *testing.T) {
 	long.Test(t)
-	g, ctx := startWithLogins(t), t.Context()
+	g, ctx := startLoginNode(t), t.Context()
 	admin := g.mustOpen(g.admin)
 	asked := 0
-	c := g.mustOpen(g.anybody, client.WithToken(func(ctx context.Context) (string, error) {
+	c := g.mustOpen(g.caOnlyDir, client.WithToken(func(ctx context.Context) (string, error) {
 		asked++
 		ttl := time.Hour
 		if asked == 1 {
@@ -278,7 +284,7 @@ func TestNewToken(t *testing.T) {
 // appear in no response, log or metric.
 func TestSecretsAreNotDisclosed(t *testing.T) {
 	const password, wrong = "planted-password-1", "planted-wrong-password-2"
-	g, ctx := startWithLogins(t), t.Context()
+	g, ctx := startLoginNode(t), t.Context()
 	admin := g.mustOpen(g.admin)
 	var told strings.Builder
 	tell := func(v any) { fmt.Fprintf(&told, "%v %+v %#v\n", v, v, v) }
@@ -290,14 +296,14 @@ func TestSecretsAreNotDisclosed(t *testing.T) {
 		t.Fatal(err)
 	}
 	tell(token)
-	anybody := g.mustOpen(g.anybody)
+	anybody := g.mustOpen(g.caOnlyDir)
 	for range 7 {
 		_, err := anybody.Login(ctx, "ann", wrong)
 		tell(err)
 	}
 	forged := token.Text()[:len(token.Text())-4] + "AAAA"
 	for _, text := range []string{token.Text(), forged, token.Text() + " " + password} {
-		c, err := g.open(g.anybody, client.WithToken(func(context.Context) (string, error) { return text, nil }))
+		c, err := g.open(g.caOnlyDir, client.WithToken(func(context.Context) (string, error) { return text, nil }))
 		tell(err)
 		if err == nil {
 			_, err := c.ListRights(ctx)
@@ -349,8 +355,8 @@ func TestTokenCreationPermissions(t *testing.T) {
 		"--auth off":          func(c *config.Config) { c.Auth = config.AuthOff },
 	} {
 		t.Run(name, func(t *testing.T) {
-			g, ctx := startWithLogins(t, change), t.Context()
-			security, err := client.LoadTLS(g.anybody)
+			g, ctx := startLoginNode(t, change), t.Context()
+			security, err := client.LoadTLS(g.caOnlyDir)
 			if err != nil {
 				t.Fatal(err)
 			}
@@ -377,7 +383,7 @@ func TestTokenCreationPermissions(t *testing.T) {
 			if err != nil {
 				t.Fatal(err)
 			}
-			ann := g.mustOpen(g.anybody, client.WithToken(says(token.Text())))
+			ann := g.mustOpen(g.caOnlyDir, client.WithToken(staticSecret(token.Text())))
 			if _, err := ann.ListRights(ctx); err != nil {
 				t.Errorf("everybody may do everything: %v", err)
 			}
@@ -390,7 +396,7 @@ func TestTokenCreationPermissions(t *testing.T) {
 
 // TestSecretsNeedTLS checks that the client refuses to send passwords or tokens without TLS.
 func TestSecretsNeedTLS(t *testing.T) {
-	n := startAlone(t, func(c *config.Config) { c.Insecure = true })
+	n := startWithPublicClients(t, func(c *config.Config) { c.Insecure = true })
 	<-n.Ready()
 	c, err := client.Open(t.Context(), []string{n.Addrs().Client})
 	if err != nil {
@@ -400,7 +406,7 @@ func TestSecretsNeedTLS(t *testing.T) {
 	if _, err := c.Login(t.Context(), "ann", "correct horse battery"); !errors.Is(err, client.ErrInvalidArgument) {
 		t.Errorf("a login in plaintext: %v", err)
 	}
-	for _, opt := range []client.Option{client.WithToken(says("slt1_")), client.WithLogin("ann", says("correct horse battery"))} {
+	for _, opt := range []client.Option{client.WithToken(staticSecret("slt1_")), client.WithLogin("ann", staticSecret("correct horse battery"))} {
 		if _, err := client.Open(t.Context(), []string{n.Addrs().Client}, opt); !errors.Is(err, client.ErrInvalidArgument) {
 			t.Errorf("a token in plaintext: %v", err)
 		}

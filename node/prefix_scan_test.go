@@ -35,7 +35,7 @@ func scanKeys(t *testing.T, kv pb.KVClient, req *pb.ScanRequest) (pages []*pb.Sc
 }
 
 func TestPrefixScan(t *testing.T) {
-	g := startGuarded(t, func(c *config.Config) { c.Partitions = 8 })
+	g := startSecureNode(t, func(c *config.Config) { c.Partitions = 8 })
 	admin, app, prefix := g.kv("admin"), g.kv("app"), []byte("mine:")
 	g.grant(&pb.Grant{To: "app", Right: pb.Right_RIGHT_READ, Bucket: "default", Prefix: prefix})
 	for batch := range 12 { // each ring partition gets more than one page of items
@@ -66,7 +66,7 @@ func TestPrefixScan(t *testing.T) {
 	}
 	seen := 0
 	for _, page := range pages {
-		if bytes.Contains([]byte(text(page, nil)), []byte("PLANTED")) {
+		if bytes.Contains([]byte(serializeResponse(page, nil)), []byte("PLANTED")) {
 			t.Errorf("a response reveals another key: %q", page.GetResumeToken())
 		}
 		seen += len(page.GetItems())

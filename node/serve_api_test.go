@@ -25,7 +25,7 @@ func TestAPIConnectionLimit(t *testing.T) {
 		defer conn.Close()
 		conns = append(conns, conn)
 	}
-	closed, evicted := ends(conns[0], time.Minute), uint64(0)
+	closed, evicted := closedWithin(conns[0], time.Minute), uint64(0)
 	for _, s := range n.connRejections.api.Stats() {
 		evicted += s.Connections
 	}

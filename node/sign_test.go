@@ -34,7 +34,7 @@ func TestSign(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	n := startAlone(t, func(c *config.Config) { c.Cluster, c.Certs = "starling", dir })
+	n := startWithPublicClients(t, func(c *config.Config) { c.Cluster, c.Certs = "starling", dir })
 	<-n.Ready()
 	_, public, err := identity.NewKey()
 	if err != nil {

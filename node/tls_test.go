@@ -14,24 +14,26 @@ import (
 	pb "github.com/starling-db/starling/proto/starling/v1"
 )
 
-// fromFar is a listener whose connections seem to come from a public address.
-type fromFar struct{ net.Listener }
+// publicAddrListener is a listener whose connections seem to come from a public address.
+type publicAddrListener struct{ net.Listener }
 
-type farConn struct{ net.Conn }
+type publicAddrConn struct{ net.Conn }
 
-func (l fromFar) Accept() (net.Conn, error) {
+func (l publicAddrListener) Accept() (net.Conn, error) {
 	c, err := l.Listener.Accept()
-	return farConn{c}, err
+	return publicAddrConn{c}, err
 }
 
-func (farConn) RemoteAddr() net.Addr { return &net.TCPAddr{IP: net.IPv4(203, 0, 113, 9), Port: 4000} }
+func (publicAddrConn) RemoteAddr() net.Addr {
+	return &net.TCPAddr{IP: net.IPv4(203, 0, 113, 9), Port: 4000}
+}
 
-// startAlone starts a single-node cluster whose clients appear to have a public address.
-func startAlone(t *testing.T, change func(*config.Config)) *Node {
+// startWithPublicClients starts a single-node cluster whose clients appear to have a public address.
+func startWithPublicClients(t *testing.T, change func(*config.Config)) *Node {
 	t.Helper()
 	return startOne(t, Options{Listen: func(network, addr string) (net.Listener, error) {
 		l, err := net.Listen(network, addr)
-		return fromFar{l}, err
+		return publicAddrListener{l}, err
 	}}, change)
 }
 
@@ -61,7 +63,7 @@ func startOne(t testing.TB, o Options, change func(*config.Config)) *Node {
 // unless Insecure is set.
 func TestPublicAddresses(t *testing.T) {
 	for _, insecurely := range []bool{false, true} {
-		n := startAlone(t, func(c *config.Config) { c.Insecure = insecurely })
+		n := startWithPublicClients(t, func(c *config.Config) { c.Insecure = insecurely })
 		select {
 		case <-n.Ready():
 		case <-time.After(time.Minute):
@@ -87,7 +89,7 @@ func TestPublicAddresses(t *testing.T) {
 // Without TLS, nodes at public addresses would reject each other, so they refuse to bootstrap a
 // cluster and report why.
 func TestNoClusterAtPublicAddresses(t *testing.T) {
-	n := startAlone(t, func(c *config.Config) { c.PeerAdvertise = "203.0.113.5:7401" })
+	n := startWithPublicClients(t, func(c *config.Config) { c.PeerAdvertise = "203.0.113.5:7401" })
 	for began := time.Now(); !strings.Contains(n.status.NotReadyReason(), "has the public address 203.0.113.5:7401"); time.Sleep(10 * time.Millisecond) {
 		if time.Since(began) > time.Minute {
 			t.Fatal(n.status.NotReadyReason())

@@ -16,7 +16,7 @@ import (
 func TestTransactionPermissions(t *testing.T) {
 	t.Parallel()
 	const read, write, remove, all = 1, 2, 4, 7
-	g, ctx := startGuarded(t, asItIs), t.Context()
+	g, ctx := startSecureNode(t, keepDefaultConfig), t.Context()
 	ledger := &pb.Bucket{Name: "ledger", Conflict: pb.ConflictPolicy_CONFLICT_POLICY_LINEAR}
 	if _, _, err := g.metadataManager.Catalog().Create(ctx, ledger); err != nil {
 		t.Fatal(err)
@@ -31,7 +31,7 @@ func TestTransactionPermissions(t *testing.T) {
 		}
 	}
 	g.grant(grants...)
-	ann := pb.NewTransactionsClient(g.conn(g.as(user("ann"), time.Hour)))
+	ann := pb.NewTransactionsClient(g.conn(g.tlsConfigFor(user("ann"), time.Hour)))
 	allowed := &pb.TransactAction{Bucket: "ledger", Key: itemKey("7/first"), Write: &pb.TransactAction_Add{Add: 1}}
 	for granted := range all + 1 {
 		key := itemKey(fmt.Sprint(granted, "/k"))
@@ -63,7 +63,7 @@ func TestTransactionPermissions(t *testing.T) {
 
 	// Each user has separate idempotency tokens.
 	for _, name := range []string{"ann", "admin"} {
-		service, token := pb.NewTransactionsClient(g.conn(g.as(user(name), time.Hour))), []byte("shared")
+		service, token := pb.NewTransactionsClient(g.conn(g.tlsConfigFor(user(name), time.Hour))), []byte("shared")
 		for _, used := range []bool{false, true} {
 			got, err := service.Transact(ctx, &pb.TransactRequest{Token: token})
 			if err != nil || got.GetCommitted() != used {

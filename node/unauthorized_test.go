@@ -29,37 +29,37 @@ import (
 	pb "github.com/starling-db/starling/proto/starling/v1"
 )
 
-// TestStrangers calls a node as unauthorized clients. Each subtest is named after a vulnerability
+// TestUnauthorizedClients calls a node as unauthorized clients. Each subtest is named after a vulnerability
 // that has affected other systems.
-func TestStrangers(t *testing.T) {
-	g := startGuarded(t, asItIs)
-	for name, test := range map[string]func(*testing.T, *guarded){
-		"a certificate opens only the ports of its kind":       portsAndCertificates,
-		"plaintext beside TLS":                                 plaintextBesideTLS,
-		"paths that no list of forbidden ones knows":           oddPaths,
-		"garbage crashes a node before anybody is known":       garbageFirst,
-		"other sites use a browser that has a certificate":     otherSites,
-		"a user with all rights but one becomes administrator": almostAdmin,
+func TestUnauthorizedClients(t *testing.T) {
+	g := startSecureNode(t, keepDefaultConfig)
+	for name, test := range map[string]func(*testing.T, *secureNode){
+		"a certificate opens only the ports of its kind":       testCertificatesPerPort,
+		"plaintext beside TLS":                                 testPlaintextRejected,
+		"paths that no list of forbidden ones knows":           testNonCanonicalPaths,
+		"garbage crashes a node before anybody is known":       testGarbageOnConnect,
+		"other sites use a browser that has a certificate":     testCrossSiteRequests,
+		"a user with all rights but one becomes administrator": testAdminOnlyMethods,
 	} {
-		t.Run(name, func(t *testing.T) { test(t, g.in(t)) })
+		t.Run(name, func(t *testing.T) { test(t, g.forSubtest(t)) })
 	}
 	if _, err := g.kv("admin").Put(t.Context(), &pb.PutRequest{Key: itemKey("afterwards"), Value: []byte("fine")}); err != nil {
 		t.Errorf("the node has suffered: %v", err)
 	}
 }
 
-// TestNobodyIsLetInByASetting makes calls without credentials under every configuration that
+// TestNoSettingAllowsAnonymousAccess makes calls without credentials under every configuration that
 // requires client TLS. No setting creates a default user.
-func TestNobodyIsLetInByASetting(t *testing.T) {
+func TestNoSettingAllowsAnonymousAccess(t *testing.T) {
 	for name, change := range map[string]func(*config.Config){
-		"as it is":              asItIs,
+		"as it is":              keepDefaultConfig,
 		"without rights":        func(c *config.Config) { c.Auth = config.AuthOff },
 		"nodes take plaintext":  func(c *config.Config) { c.TLS, c.ClientTLS = config.TLSAccept, config.TLSRequire },
 		"public addresses, too": func(c *config.Config) { c.Insecure = true },
 	} {
 		t.Run(name, func(t *testing.T) {
-			g := startGuarded(t, change)
-			conn := g.conn(g.as(identity.Name{}, 0))
+			g := startSecureNode(t, change)
+			conn := g.conn(g.tlsConfigFor(identity.Name{}, 0))
 			for _, method := range g.methods() {
 				if strings.HasPrefix(method, "/grpc.health.") || method == pb.Cluster_Login_FullMethodName {
 					continue // open to all
@@ -72,16 +72,16 @@ func TestNobodyIsLetInByASetting(t *testing.T) {
 	}
 }
 
-// TestEachPathHasARow requests every HTTP path. A path missing from the permission table would be
+// TestPermissionTableCoversHTTPPaths requests every HTTP path. A path missing from the permission table would be
 // denied even to an administrator.
-func TestEachPathHasARow(t *testing.T) {
-	g := startGuarded(t, func(c *config.Config) { c.Pprof = true })
+func TestPermissionTableCoversHTTPPaths(t *testing.T) {
+	g := startSecureNode(t, func(c *config.Config) { c.Pprof = true })
 	open := []string{"GET /healthz", "GET /readyz"}
 	if len(g.httpSrv.Patterns) < 4 {
 		t.Errorf("the port serves %v", g.httpSrv.Patterns)
 	}
 	for who, want := range map[identity.Name]int{user("admin"): http.StatusOK, user("nothing"): http.StatusForbidden, {}: http.StatusUnauthorized} {
-		web := &http.Client{Transport: &http.Transport{TLSClientConfig: g.speaking(g.as(who, time.Hour), "http")}}
+		web := &http.Client{Transport: &http.Transport{TLSClientConfig: g.withALPN(g.tlsConfigFor(who, time.Hour), "http")}}
 		for _, pattern := range g.httpSrv.Patterns {
 			want := want
 			if slices.Contains(open, pattern) {
@@ -100,14 +100,14 @@ func TestEachPathHasARow(t *testing.T) {
 	}
 }
 
-// portsAndCertificates tries each port with certificates from the cluster's CA and from another CA
+// testCertificatesPerPort tries each port with certificates from the cluster's CA and from another CA
 // with the same name.
-func portsAndCertificates(t *testing.T, g *guarded) {
+func testCertificatesPerPort(t *testing.T, g *secureNode) {
 	ca, err := identity.NewAuthority("starling", time.Now())
 	if err != nil {
 		t.Fatal(err)
 	}
-	stranger := guarded{Node: g.Node, t: t}
+	stranger := secureNode{Node: g.Node, t: t}
 	if stranger.authority, err = identity.LoadAuthority(ca.Cert, ca.Key); err != nil {
 		t.Fatal(err)
 	}
@@ -117,13 +117,13 @@ func portsAndCertificates(t *testing.T, g *guarded) {
 		tls  *tls.Config
 		open string // the ports that keep the connection open
 	}{
-		{"a user", g.as(user("app"), time.Hour), "client http"},
-		{"a node", g.as(member("n2"), time.Hour), "client peer gossip"}, // the client port is for certificate renewal
-		{"nobody", g.as(identity.Name{}, 0), "client http"},             // for health checks
-		{"a user of another cluster", g.as(elsewhere(user("admin")), time.Hour), ""},
-		{"a node of another cluster", g.as(elsewhere(member("n2")), time.Hour), ""},
-		{"a user of another CA", stranger.as(user("admin"), time.Hour), ""},
-		{"a node of another CA", stranger.as(member("n2"), time.Hour), ""},
+		{"a user", g.tlsConfigFor(user("app"), time.Hour), "client http"},
+		{"a node", g.tlsConfigFor(member("n2"), time.Hour), "client peer gossip"}, // the client port is for certificate renewal
+		{"nobody", g.tlsConfigFor(identity.Name{}, 0), "client http"},             // for health checks
+		{"a user of another cluster", g.tlsConfigFor(elsewhere(user("admin")), time.Hour), ""},
+		{"a node of another cluster", g.tlsConfigFor(elsewhere(member("n2")), time.Hour), ""},
+		{"a user of another CA", stranger.tlsConfigFor(user("admin"), time.Hour), ""},
+		{"a node of another CA", stranger.tlsConfigFor(member("n2"), time.Hour), ""},
 	} {
 		for port, addr := range g.ports() {
 			want := strings.Contains(c.open, port)
@@ -131,8 +131,8 @@ func portsAndCertificates(t *testing.T, g *guarded) {
 			if want {
 				patience = 200 * time.Millisecond
 			}
-			conn, err := tls.Dial("tcp", addr, g.speaking(c.tls, port))
-			open := err == nil && !ends(conn, patience)
+			conn, err := tls.Dial("tcp", addr, g.withALPN(c.tls, port))
+			open := err == nil && !closedWithin(conn, patience)
 			if err == nil {
 				_ = conn.Close()
 			}
@@ -143,7 +143,7 @@ func portsAndCertificates(t *testing.T, g *guarded) {
 	}
 	// Callers without a user certificate can connect, but their requests are rejected.
 	for _, who := range []identity.Name{{}, member("n1"), member("admin")} {
-		conn := g.conn(g.as(who, time.Hour))
+		conn := g.conn(g.tlsConfigFor(who, time.Hour))
 		if _, err := pb.NewKVClient(conn).Get(t.Context(), &pb.GetRequest{Key: itemKey("a")}); status.Code(err) != codes.Unauthenticated {
 			t.Errorf("%v gets an item: %v", who, err)
 		}
@@ -153,8 +153,8 @@ func portsAndCertificates(t *testing.T, g *guarded) {
 	}
 }
 
-// speaking returns a copy of c with the ALPN protocol for the given port.
-func (*guarded) speaking(c *tls.Config, port string) *tls.Config {
+// withALPN returns a copy of c with the ALPN protocol for the given port.
+func (*secureNode) withALPN(c *tls.Config, port string) *tls.Config {
 	c = c.Clone()
 	switch port {
 	case "client":
@@ -165,16 +165,16 @@ func (*guarded) speaking(c *tls.Config, port string) *tls.Config {
 	return c
 }
 
-// plaintextBesideTLS checks that the peer and gossip ports close plaintext connections, and that
+// testPlaintextRejected checks that the peer and gossip ports close plaintext connections, and that
 // the client and HTTP ports answer every plaintext request with an authentication error.
-func plaintextBesideTLS(t *testing.T, g *guarded) {
+func testPlaintextRejected(t *testing.T, g *secureNode) {
 	for _, port := range []string{"peer", "gossip"} {
 		conn, err := net.Dial("tcp", g.ports()[port])
 		if err != nil {
 			t.Fatal(err)
 		}
 		_, _ = io.WriteString(conn, http2.ClientPreface)
-		if !ends(conn, 4*time.Second) { // shorter than the handshake timeout
+		if !closedWithin(conn, 4*time.Second) { // shorter than the handshake timeout
 			t.Errorf("%s port: open to plaintext", port)
 		}
 		_ = conn.Close()
@@ -202,7 +202,7 @@ func plaintextBesideTLS(t *testing.T, g *guarded) {
 }
 
 // methods returns the full names of all gRPC methods on the client port.
-func (g *guarded) methods() (all []string) {
+func (g *secureNode) methods() (all []string) {
 	for service, info := range g.clientSrv.GetServiceInfo() {
 		for _, m := range info.Methods {
 			all = append(all, "/"+service+"/"+m.Name)
@@ -228,10 +228,10 @@ func callEmpty(t *testing.T, conn *grpc.ClientConn, method string) error {
 	return stream.RecvMsg(&emptypb.Empty{})
 }
 
-// oddPaths calls every method through non-canonical variants of its path, as an administrator. No
+// testNonCanonicalPaths calls every method through non-canonical variants of its path, as an administrator. No
 // variant may reach the handler.
-func oddPaths(t *testing.T, g *guarded) {
-	by := g.byHand()
+func testNonCanonicalPaths(t *testing.T, g *secureNode) {
+	by := g.dialRawHTTP2()
 	if code := by.call(pb.Cluster_ListBuckets_FullMethodName); code != codes.OK {
 		t.Fatalf("the true path: %v", code)
 	}
@@ -248,8 +248,8 @@ func oddPaths(t *testing.T, g *guarded) {
 	}
 }
 
-// byHand is a raw HTTP/2 client for requests that a gRPC client would never send.
-type byHand struct {
+// rawHTTP2Client is a raw HTTP/2 client for requests that a gRPC client would never send.
+type rawHTTP2Client struct {
 	t       *testing.T
 	framer  *http2.Framer
 	headers bytes.Buffer
@@ -257,15 +257,15 @@ type byHand struct {
 	stream  uint32
 }
 
-func (g *guarded) byHand() *byHand {
+func (g *secureNode) dialRawHTTP2() *rawHTTP2Client {
 	g.t.Helper()
-	conn, err := tls.Dial("tcp", g.Addrs().Client, g.speaking(g.as(user("admin"), time.Hour), "client"))
+	conn, err := tls.Dial("tcp", g.Addrs().Client, g.withALPN(g.tlsConfigFor(user("admin"), time.Hour), "client"))
 	if err != nil {
 		g.t.Fatal(err)
 	}
 	g.t.Cleanup(func() { _ = conn.Close() })
 	_ = conn.SetDeadline(time.Now().Add(time.Minute))
-	h := &byHand{t: g.t.(*testing.T), framer: http2.NewFramer(conn, conn), stream: 1}
+	h := &rawHTTP2Client{t: g.t.(*testing.T), framer: http2.NewFramer(conn, conn), stream: 1}
 	h.encoder, h.framer.ReadMetaHeaders = hpack.NewEncoder(&h.headers), hpack.NewDecoder(4096, nil)
 	if _, err := io.WriteString(conn, http2.ClientPreface); err != nil {
 		g.t.Fatal(err)
@@ -277,7 +277,7 @@ func (g *guarded) byHand() *byHand {
 }
 
 // call sends an empty request to path and returns the gRPC status code.
-func (h *byHand) call(path string) codes.Code {
+func (h *rawHTTP2Client) call(path string) codes.Code {
 	h.t.Helper()
 	h.headers.Reset()
 	for _, field := range [][2]string{
@@ -312,14 +312,14 @@ func (h *byHand) call(path string) codes.Code {
 	return 0
 }
 
-// garbageFirst sends random bytes at the start of connections to every port, both in plaintext and
+// testGarbageOnConnect sends random bytes at the start of connections to every port, both in plaintext and
 // over TLS with a valid certificate.
-func garbageFirst(t *testing.T, g *guarded) {
+func testGarbageOnConnect(t *testing.T, g *secureNode) {
 	noise := rand.NewChaCha8([32]byte{7})
 	for port, addr := range g.ports() {
-		who := g.as(user("app"), time.Hour)
+		who := g.tlsConfigFor(user("app"), time.Hour)
 		if port == "peer" || port == "gossip" {
-			who = g.as(member("n2"), time.Hour)
+			who = g.tlsConfigFor(member("n2"), time.Hour)
 		}
 		for round := range 48 {
 			words := make([]byte, 1+round*50)
@@ -343,12 +343,12 @@ func garbageFirst(t *testing.T, g *guarded) {
 			}
 			_, _ = bare.Write(words) // the server may close the connection mid-write
 			_ = bare.Close()
-			spoken, err := tls.Dial("tcp", addr, g.speaking(who, port))
+			spoken, err := tls.Dial("tcp", addr, g.withALPN(who, port))
 			if err != nil {
 				t.Fatalf("%s port, round %d: %v", port, round, err)
 			}
 			_, _ = spoken.Write(words)
-			ends(spoken, 5*time.Millisecond)
+			closedWithin(spoken, 5*time.Millisecond)
 			_ = spoken.Close()
 		}
 	}
@@ -357,20 +357,20 @@ func garbageFirst(t *testing.T, g *guarded) {
 	}
 }
 
-// otherSites requests each path as a browser would in a cross-site or DNS rebinding attack. Without
+// testCrossSiteRequests requests each path as a browser would in a cross-site or DNS rebinding attack. Without
 // a certificate the page gains nothing, with one it cannot read the response, and it can never
 // modify data.
-func otherSites(t *testing.T, g *guarded) {
+func testCrossSiteRequests(t *testing.T, g *secureNode) {
 	for _, c := range []struct {
 		name string
 		tls  *tls.Config
 		want int // expected status of /metrics
 	}{
-		{"nobody", g.as(identity.Name{}, 0), http.StatusUnauthorized},
-		{"a user without rights", g.as(user("nothing"), time.Hour), http.StatusForbidden},
-		{"an administrator", g.as(user("admin"), time.Hour), http.StatusOK},
+		{"nobody", g.tlsConfigFor(identity.Name{}, 0), http.StatusUnauthorized},
+		{"a user without rights", g.tlsConfigFor(user("nothing"), time.Hour), http.StatusForbidden},
+		{"an administrator", g.tlsConfigFor(user("admin"), time.Hour), http.StatusOK},
 	} {
-		web := &http.Client{Transport: &http.Transport{TLSClientConfig: g.speaking(c.tls, "http")}}
+		web := &http.Client{Transport: &http.Transport{TLSClientConfig: g.withALPN(c.tls, "http")}}
 		for _, method := range []string{http.MethodGet, http.MethodPost, http.MethodPut, http.MethodDelete, http.MethodOptions} {
 			for _, path := range []string{"/healthz", "/readyz", "/metrics", "/debug/pprof/"} {
 				request, err := http.NewRequestWithContext(t.Context(), method, "https://"+g.Addrs().HTTP+path, http.NoBody)
@@ -408,9 +408,9 @@ func otherSites(t *testing.T, g *guarded) {
 	}
 }
 
-// almostAdmin checks that admin-only methods reject users who hold any or all of the other
+// testAdminOnlyMethods checks that admin-only methods reject users who hold any or all of the other
 // permissions.
-func almostAdmin(t *testing.T, g *guarded) {
+func testAdminOnlyMethods(t *testing.T, g *secureNode) {
 	var all []*pb.Grant
 	for right := range pb.Right_name {
 		grant := &pb.Grant{To: fmt.Sprint("user-", right), Right: pb.Right(right)}
@@ -426,7 +426,7 @@ func almostAdmin(t *testing.T, g *guarded) {
 	users := map[string]*grpc.ClientConn{}
 	for _, grant := range all {
 		if users[grant.GetTo()] == nil {
-			users[grant.GetTo()] = g.conn(g.as(user(grant.GetTo()), time.Hour))
+			users[grant.GetTo()] = g.conn(g.tlsConfigFor(user(grant.GetTo()), time.Hour))
 		}
 	}
 	for _, method := range []string{

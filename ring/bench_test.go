@@ -82,7 +82,7 @@ func BenchmarkPlan(b *testing.B) {
 	})
 }
 
-func BenchmarkSuccession(b *testing.B) {
+func BenchmarkTransitions(b *testing.B) {
 	members := testMembers(rand.New(rand.NewPCG(63, 1)), 1001, 3)
 	first := mustPlan(b, PlanInput{Members: members[:1000], Partitions: 16384, Replicas: 7})
 	next := mustPlan(b, PlanInput{Members: members, Partitions: 16384, Replicas: 7, Previous: first, Version: 1})

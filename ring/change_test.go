@@ -8,8 +8,8 @@ import (
 	"testing"
 )
 
-// changeRing returns a layout of equally weighted nodes 1 to n in zones a, b and c.
-func changeRing(t *testing.T, n, partitions int) *Layout {
+// threeZoneLayout returns a layout of equally weighted nodes 1 to n in zones a, b and c.
+func threeZoneLayout(t *testing.T, n, partitions int) *Layout {
 	t.Helper()
 	in := PlanInput{Partitions: partitions, Replicas: min(MaxReplicas, n), Version: 1}
 	for i := range n {
@@ -23,7 +23,7 @@ func changeRing(t *testing.T, n, partitions int) *Layout {
 }
 
 func TestPlanChangesMembers(t *testing.T) {
-	l := changeRing(t, 6, 64)
+	l := threeZoneLayout(t, 6, 64)
 	next, err := PlanChanges(l, []Change{
 		{Kind: AddNode, Node: NodeID{9}, Zone: "c", Weight: 3},
 		{Kind: RemoveNode, Node: NodeID{1}},
@@ -45,7 +45,7 @@ func TestPlanChangesMembers(t *testing.T) {
 	if err != nil || twice.Partitions() != 128 || !slices.Equal(twice.Owners(5, 3), l.Owners(2, 3)) {
 		t.Errorf("a split: %v", err)
 	}
-	single := changeRing(t, 1, 8)
+	single := threeZoneLayout(t, 1, 8)
 	if more, err := PlanChanges(single, []Change{{Kind: AddNode, Node: NodeID{9}, Weight: 1}}, 2); err != nil || more.Replicas() != 2 {
 		t.Errorf("owner lists stay short: %v", err)
 	}
@@ -53,7 +53,7 @@ func TestPlanChangesMembers(t *testing.T) {
 
 // The layout does not depend on the order of the changes.
 func TestPlanChangesInAnyOrder(t *testing.T) {
-	l := changeRing(t, 6, 64)
+	l := threeZoneLayout(t, 6, 64)
 	changes := []Change{
 		{Kind: AddNode, Node: NodeID{9}, Zone: "c", Weight: 2}, {Kind: AddNode, Node: NodeID{10}, Zone: "a", Weight: 1},
 		{Kind: RemoveNode, Node: NodeID{1}}, {Kind: ReplaceNode, Node: NodeID{2}, With: NodeID{8}, Zone: "b"},
@@ -74,7 +74,7 @@ func TestPlanChangesInAnyOrder(t *testing.T) {
 // A replacement node in the same zone takes over the old node's replicas, and nothing else moves.
 func TestReplaceMovesNothingElse(t *testing.T) {
 	for _, size := range []int{1, 3, 4, 5, 8, 13, 30} {
-		l := changeRing(t, size, 256)
+		l := threeZoneLayout(t, size, 256)
 		for old := range size {
 			gone, _ := l.Member(NodeID{byte(old + 1)})
 			by := NodeID{200}
@@ -99,7 +99,7 @@ func TestReplaceMovesNothingElse(t *testing.T) {
 }
 
 func TestPlanChangesRejectsInvalid(t *testing.T) {
-	l := changeRing(t, 3, 8)
+	l := threeZoneLayout(t, 3, 8)
 	one, two, new1 := NodeID{1}, NodeID{2}, NodeID{9}
 	for name, test := range map[string]struct {
 		changes []Change

@@ -7,9 +7,9 @@ import (
 	"testing"
 )
 
-// joint53 returns a joint epoch that moves partition 1 from nodes 1, 2, 3 to nodes 3, 4, 5.
+// fiveNodeJointEpoch returns a joint epoch that moves partition 1 from nodes 1, 2, 3 to nodes 3, 4, 5.
 // Partition 0 keeps its owners.
-func joint53(t *testing.T) *Epoch {
+func fiveNodeJointEpoch(t *testing.T) *Epoch {
 	var members []Member
 	for i := range 5 {
 		members = append(members, Member{ID: worldID(i), Weight: 1})
@@ -21,9 +21,9 @@ func joint53(t *testing.T) *Epoch {
 	return e
 }
 
-// knownAs returns Facts in which the nodes in at have reached epoch 1, and the nodes in complete
+// makeFacts returns Facts in which the nodes in at have reached epoch 1, and the nodes in complete
 // have finished streaming partition 1 for that epoch.
-func knownAs(at, complete []int) Facts {
+func makeFacts(at, complete []int) Facts {
 	return Facts{
 		Epoch: func(id NodeID) uint64 {
 			if slices.Contains(at, worldIndex(id)) {
@@ -45,7 +45,7 @@ func nodeIDs(of ...int) (ids []NodeID) {
 }
 
 func TestMayCommit(t *testing.T) {
-	e := joint53(t)
+	e := fiveNodeJointEpoch(t)
 	fenced := func(have, need int, missing ...int) Block {
 		return Block{1, 3, OldFenced, have, need, nodeIDs(missing...)}
 	}
@@ -70,7 +70,7 @@ func TestMayCommit(t *testing.T) {
 		{3, 3, []int{1}, []int{2, 3, 4}, nil},
 	} {
 		q := Quorums{3, c.r, c.w}
-		if got := e.MayCommit(q, knownAs(c.at, c.complete)); !reflect.DeepEqual(got, c.want) {
+		if got := e.MayCommit(q, makeFacts(c.at, c.complete)); !reflect.DeepEqual(got, c.want) {
 			t.Errorf("%+v, at %v, complete %v:\ngot  %v\nwant %v", q, c.at, c.complete, got, c.want)
 		}
 	}
@@ -95,7 +95,7 @@ func TestMayCommitIgnoresUnmovedPartitions(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	if got := e.MayCommit(Quorums{3, 2, 2}, knownAs(nil, nil)); got != nil {
+	if got := e.MayCommit(Quorums{3, 2, 2}, makeFacts(nil, nil)); got != nil {
 		t.Errorf("got %v", got)
 	}
 }
@@ -104,7 +104,7 @@ func TestMayCommitIgnoresUnmovedPartitions(t *testing.T) {
 // drop a replica.
 func TestMayCommitIsMonotonic(t *testing.T) {
 	r := rand.New(rand.NewPCG(96, 1))
-	joint := joint53(t)
+	joint := fiveNodeJointEpoch(t)
 	stable, err := joint.Commit()
 	if err != nil {
 		t.Fatal(err)
@@ -112,12 +112,12 @@ func TestMayCommitIsMonotonic(t *testing.T) {
 	for range 2000 {
 		q := Quorums{3, 1 + r.IntN(3), 1 + r.IntN(3)}
 		at, complete := r.Perm(5)[:r.IntN(6)], r.Perm(5)[:r.IntN(6)]
-		less := knownAs(at[:r.IntN(len(at)+1)], complete[:r.IntN(len(complete)+1)])
-		if len(joint.MayCommit(q, less)) == 0 && len(joint.MayCommit(q, knownAs(at, complete))) > 0 {
+		less := makeFacts(at[:r.IntN(len(at)+1)], complete[:r.IntN(len(complete)+1)])
+		if len(joint.MayCommit(q, less)) == 0 && len(joint.MayCommit(q, makeFacts(at, complete))) > 0 {
 			t.Fatalf("%+v: at %v, complete %v are less than a part of them", q, at, complete)
 		}
 		for i := range 5 {
-			if stable.MayDrop(worldID(i), 1, 3, less) && !stable.MayDrop(worldID(i), 1, 3, knownAs(at, complete)) {
+			if stable.MayDrop(worldID(i), 1, 3, less) && !stable.MayDrop(worldID(i), 1, 3, makeFacts(at, complete)) {
 				t.Fatalf("node %d may drop no longer", i)
 			}
 		}
@@ -125,7 +125,7 @@ func TestMayCommitIsMonotonic(t *testing.T) {
 }
 
 func TestMayDrop(t *testing.T) {
-	joint := joint53(t)
+	joint := fiveNodeJointEpoch(t)
 	stable, err := joint.Commit()
 	if err != nil {
 		t.Fatal(err)
@@ -148,7 +148,7 @@ func TestMayDrop(t *testing.T) {
 	} {
 		var got []int
 		for i := range 5 {
-			if c.e.MayDrop(worldID(i), c.p, 3, knownAs(nil, c.complete)) {
+			if c.e.MayDrop(worldID(i), c.p, 3, makeFacts(nil, c.complete)) {
 				got = append(got, i)
 			}
 		}
@@ -158,13 +158,13 @@ func TestMayDrop(t *testing.T) {
 	}
 	// Ownership depends on N: a node that is an owner only at a larger N may drop the data of a
 	// smaller N.
-	if joint.MayDrop(worldID(2), 1, 3, knownAs(nil, nil)) || !joint.MayDrop(worldID(4), 1, 2, knownAs(nil, nil)) {
+	if joint.MayDrop(worldID(2), 1, 3, makeFacts(nil, nil)) || !joint.MayDrop(worldID(4), 1, 2, makeFacts(nil, nil)) {
 		t.Error("N does not tell owners apart")
 	}
 }
 
 func TestPull(t *testing.T) {
-	joint := joint53(t)
+	joint := fiveNodeJointEpoch(t)
 	stable, err := joint.Commit()
 	if err != nil {
 		t.Fatal(err)

@@ -20,9 +20,9 @@ func TestDatacenter(t *testing.T) {
 	}
 }
 
-// spreadMembers returns members in datacenters "d0", "d1", and so on. centers[d][z] is the number
+// multiDCMembers returns members in datacenters "d0", "d1", and so on. centers[d][z] is the number
 // of nodes in zone z of datacenter d.
-func spreadMembers(r *rand.Rand, centers ...[]int) []Member {
+func multiDCMembers(r *rand.Rand, centers ...[]int) []Member {
 	var zones []string
 	for d, sizes := range centers {
 		for z, size := range sizes {
@@ -36,9 +36,9 @@ func spreadMembers(r *rand.Rand, centers ...[]int) []Member {
 	return members
 }
 
-// randomCenters generates members in up to four datacenters of up to four zones each. Sizes and
+// randomMultiDCMembers generates members in up to four datacenters of up to four zones each. Sizes and
 // weights may be uniform or random.
-func randomCenters(r *rand.Rand) []Member {
+func randomMultiDCMembers(r *rand.Rand) []Member {
 	centers := make([][]int, 1+r.IntN(4))
 	even := r.IntN(2) == 0
 	zones, size := 1+r.IntN(4), 1+r.IntN(4)
@@ -53,7 +53,7 @@ func randomCenters(r *rand.Rand) []Member {
 			centers[d] = append(centers[d], size)
 		}
 	}
-	members := spreadMembers(r, centers...)
+	members := multiDCMembers(r, centers...)
 	if r.IntN(3) == 0 {
 		for i := range members {
 			members[i].Weight = 1 + r.Uint32N(4)
@@ -62,9 +62,9 @@ func randomCenters(r *rand.Rand) []Member {
 	return members
 }
 
-// checkEven fails unless every prefix of the list is spread evenly across datacenters, and across
+// checkDatacenterSpread fails unless every prefix of the list is spread evenly across datacenters, and across
 // the zones of each: none may have two more nodes than another that still has an unused node.
-func checkEven(t *testing.T, l *Layout, list []NodeID) {
+func checkDatacenterSpread(t *testing.T, l *Layout, list []NodeID) {
 	t.Helper()
 	zones := zonesOf(l)
 	size, held := make(map[string]int), make(map[string]int) // keyed by zone or by datacenter + "!"
@@ -96,15 +96,15 @@ func checkEven(t *testing.T, l *Layout, list []NodeID) {
 func TestPlanSpreadsOverDatacenters(t *testing.T) {
 	r := rand.New(rand.NewPCG(31, 1))
 	for range long.Rounds(100) {
-		in := PlanInput{Members: randomCenters(r), Partitions: 1 << r.IntN(8)}
+		in := PlanInput{Members: randomMultiDCMembers(r), Partitions: 1 << r.IntN(8)}
 		for range 3 { // apply arbitrary membership changes
 			in.Replicas = min(MaxReplicas, len(in.Members))
 			l := mustPlan(t, in)
 			for p := range l.Partitions() {
-				checkEven(t, l, l.Owners(p, in.Replicas))
+				checkDatacenterSpread(t, l, l.Owners(p, in.Replicas))
 			}
-			checkEven(t, l, l.Preference(r.IntN(l.Partitions())))
-			next := randomCenters(r)
+			checkDatacenterSpread(t, l, l.Preference(r.IntN(l.Partitions())))
+			next := randomMultiDCMembers(r)
 			copy(next, in.Members[:r.IntN(min(len(in.Members), len(next))+1)])
 			in.Previous, in.Members = l, next
 		}
@@ -118,14 +118,14 @@ func TestPlanBalancesDatacenters(t *testing.T) {
 	for _, centers := range [][][]int{
 		{{3}, {3}}, {{2, 2}, {2, 2}}, {{1, 1, 1}, {1, 1, 1}}, {{3, 3, 3}, {3, 3, 3}}, {{4, 4}, {4, 4}, {4, 4}}, {{1, 1}, {1, 1}, {1, 1}, {1, 1}},
 	} {
-		members := spreadMembers(r, centers...)
+		members := multiDCMembers(r, centers...)
 		in := PlanInput{Members: members, Partitions: 256, Replicas: min(MaxReplicas, len(members))}
 		l := mustPlan(t, in)
-		newcomer := spreadMembers(r, []int{1})
+		newcomer := multiDCMembers(r, []int{1})
 		in.Members, in.Previous = append(newcomer, members...), l
 		grown := mustPlan(t, in)
 		for n := 1; n <= in.Replicas; n++ {
-			if d := difference(l, n); d > 1 {
+			if d := countImbalance(l, n); d > 1 {
 				t.Errorf("%v, N=%d: counts differ by %d", centers, n, d)
 			}
 			if got, least := moved(l, grown, n); got > 2*least {
@@ -141,10 +141,10 @@ func TestPlanManyNodesInDatacenters(t *testing.T) {
 	long.Test(t)
 	r := rand.New(rand.NewPCG(33, 1))
 	for _, centers := range [][][]int{{{167, 167, 166}, {167, 167, 166}}, {{334}, {100, 100, 133}, {300, 33}}} {
-		members := spreadMembers(r, centers...)
+		members := multiDCMembers(r, centers...)
 		l := mustPlan(t, PlanInput{Members: members, Partitions: 16384, Replicas: MaxReplicas})
 		for p := range 64 {
-			checkEven(t, l, l.Owners(p*256, MaxReplicas))
+			checkDatacenterSpread(t, l, l.Owners(p*256, MaxReplicas))
 		}
 	}
 }
@@ -161,7 +161,7 @@ func TestPreviewOfDatacenters(t *testing.T) {
 		{[][]int{{2}, {1, 1, 1}}, 3, `up to 2 replicas in datacenter "d0", whose nodes span only 1 zone`},
 		{[][]int{{2}, {2}}, 3, "N=3, but the nodes span only 2 zones"},
 	} {
-		members := spreadMembers(r, c.centers...)
+		members := multiDCMembers(r, c.centers...)
 		in := PlanInput{Members: members, Partitions: 64, Replicas: len(members)}
 		l := mustPlan(t, in)
 		in.Version = 1
@@ -179,12 +179,12 @@ func TestPreviewOfDatacenters(t *testing.T) {
 	}
 }
 
-// TestGroups checks that ownersByDC preserves the order of owners and omits datacenters that have
+// TestOwnersByDC checks that ownersByDC preserves the order of owners and omits datacenters that have
 // none.
-func TestGroups(t *testing.T) {
+func TestOwnersByDC(t *testing.T) {
 	r := rand.New(rand.NewPCG(35, 1))
 	for range 100 {
-		members := randomCenters(r)
+		members := randomMultiDCMembers(r)
 		l := mustPlan(t, PlanInput{Members: members, Partitions: 8, Replicas: min(MaxReplicas, len(members))})
 		zones := zonesOf(l)
 		for p := range l.Partitions() {
@@ -234,7 +234,7 @@ func TestSourcesNeeded(t *testing.T) {
 		{[][]int{{1, 1}, {1}}, 3, LocalQuorum, LocalQuorum, 3},
 		{[][]int{{1, 1, 1}}, 3, LocalQuorum, LocalQuorum, 2},
 	} {
-		members := spreadMembers(rand.New(rand.NewPCG(36, 1)), c.centers...)
+		members := multiDCMembers(rand.New(rand.NewPCG(36, 1)), c.centers...)
 		e := Genesis(mustPlan(t, PlanInput{Members: members, Partitions: 1, Replicas: c.n}))
 		if got := e.SourcesNeeded(0, Quorums{c.n, c.r, c.w}); got != c.need {
 			t.Errorf("%+v: %d", c, got)

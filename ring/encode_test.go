@@ -37,7 +37,7 @@ func testEpochs(t testing.TB) [][]byte {
 		all = append(all, AppendEpoch(nil, e))
 	}
 	o = newOperator(r)
-	o.buckets, o.far = testBuckets, true
+	o.buckets, o.useDatacenters = testBuckets, true
 	for _, e := range o.run(8) {
 		all = append(all, AppendEpoch(nil, e))
 	}
@@ -62,8 +62,8 @@ func TestEncodingIsFixed(t *testing.T) {
 	}
 }
 
-// TestEncodingOfCentersIsFixed pins the encoding of per-datacenter replica counts.
-func TestEncodingOfCentersIsFixed(t *testing.T) {
+// TestDatacenterReplicasEncodingIsFixed pins the encoding of per-datacenter replica counts.
+func TestDatacenterReplicasEncodingIsFixed(t *testing.T) {
 	l := newLayout(7, []Member{{ID: NodeID{1}, Zone: "a/", Weight: 1}}, 1, 1, []uint16{0})
 	j, err := Genesis(l).Begin(l.Renumber(8), Resize{Bucket: 9, Made: 3, To: 3, Centers: Centers{"b": 1, "a": 2}})
 	if err != nil {

@@ -63,8 +63,8 @@ func randomHistory(r *rand.Rand, epochs int) history {
 	return h
 }
 
-// active returns a token's owner sets in the base and next layouts of e, in comparable form.
-func active(e *Epoch, at Token, n int) [2]string {
+// activeOwnerSets returns a token's owner sets in the base and next layouts of e, in comparable form.
+func activeOwnerSets(e *Epoch, at Token, n int) [2]string {
 	form := func(l *Layout) string {
 		owners := slices.Clone(l.Owners(l.PartitionOf(at), n))
 		slices.SortFunc(owners, NodeID.Compare)
@@ -92,7 +92,7 @@ func TestFenceAgainstOracle(t *testing.T) {
 					for n := 1; n <= MaxReplicas; n++ {
 						want := Serve
 						for i := int(request) + 1; i <= at; i++ {
-							if active(h[i], Token(p)<<62, n) != active(h[i-1], Token(p)<<62, n) {
+							if activeOwnerSets(h[i], Token(p)<<62, n) != activeOwnerSets(h[i-1], Token(p)<<62, n) {
 								want = Stale
 							}
 						}
@@ -109,9 +109,9 @@ func TestFenceAgainstOracle(t *testing.T) {
 	}
 }
 
-// TestOriginsNameOwnerSets checks that an origin identifies exactly one owner set, and that an
+// TestOriginsIdentifyOwnerSets checks that an origin identifies exactly one owner set, and that an
 // epoch's two origins are equal only if its owner sets are.
-func TestOriginsNameOwnerSets(t *testing.T) {
+func TestOriginsIdentifyOwnerSets(t *testing.T) {
 	r := rand.New(rand.NewPCG(42, 1))
 	for range 40 {
 		h := randomHistory(r, 10)
@@ -119,7 +119,7 @@ func TestOriginsNameOwnerSets(t *testing.T) {
 			for n := 1; n <= MaxReplicas; n++ {
 				sets := make(map[uint64]string)
 				for i, e := range h {
-					set := active(e, Token(p)<<62, n)
+					set := activeOwnerSets(e, Token(p)<<62, n)
 					for k, origin := range []uint64{e.Origin(p, n), e.NextOrigin(p, n)} {
 						if known, ok := sets[origin]; ok && known != set[k] {
 							t.Fatalf("epoch %d: origin %d names two owner sets", i, origin)

@@ -10,13 +10,13 @@ import (
 // operator generates realistic topology changes, one at a time. It sometimes aborts a rebalance and
 // then retries it.
 type operator struct {
-	r       *rand.Rand
-	members []Member
-	version uint64
-	again   *Layout // target of the last rebalance, if it was aborted
-	spare   []Member
-	buckets []Resize // buckets to resize, with their original N
-	far     bool     // use datacenters and per-datacenter replica counts
+	r              *rand.Rand
+	members        []Member
+	version        uint64
+	abortedLayout  *Layout // target of the last rebalance, if it was aborted
+	spare          []Member
+	buckets        []Resize // buckets to resize, with their original N
+	useDatacenters bool     // use datacenters and per-datacenter replica counts
 }
 
 func newOperator(r *rand.Rand) *operator {
@@ -30,23 +30,23 @@ func newOperator(r *rand.Rand) *operator {
 func (o *operator) next(e *Epoch) *Layout {
 	prev := e.Base
 	o.version++
-	if again := o.again; again != nil && again.Partitions() >= prev.Partitions() && again.Version() > prev.Version() && o.r.IntN(2) == 0 {
+	if again := o.abortedLayout; again != nil && again.Partitions() >= prev.Partitions() && again.Version() > prev.Version() && o.r.IntN(2) == 0 {
 		return again
 	}
 	members := slices.Clone(prev.Members())
 	i := o.r.IntN(len(members))
 	switch kind := o.r.IntN(7); {
 	case kind == 0 && len(o.spare) > 0:
-		members = append(members, o.take())
+		members = append(members, o.takeSpare())
 	case kind == 1 && len(members) > 1:
 		members = slices.Delete(members, i, i+1)
 	case kind == 2 && len(o.spare) > 0:
-		members[i] = o.take()
+		members[i] = o.takeSpare()
 	case kind == 3:
 		members[i].Weight = 1 + o.r.Uint32N(5)
 	case kind == 4:
 		members[i].Zone = fmt.Sprintf("z%d", o.r.IntN(5))
-		if o.far {
+		if o.useDatacenters {
 			members[i].Zone = fmt.Sprintf("d%d/", o.r.IntN(4))
 			if from := Datacenter(prev.Members()[i].Zone); prev.NodesIn(from) == 1 && prev.NodesIn(Datacenter(members[i].Zone)) == 0 {
 				members[i].Zone = prev.Members()[i].Zone // the oracles would mistake a datacenter rename for a move
@@ -76,8 +76,8 @@ func (o *operator) next(e *Epoch) *Layout {
 // resizes returns replication changes for a random subset of the buckets.
 func (o *operator) resizes(e *Epoch) (out []Resize) {
 	for _, b := range o.buckets {
-		if b.To = 1 + o.r.IntN(MaxReplicas); o.far && o.r.IntN(3) > 0 {
-			b.Centers = asked(o.r)
+		if b.To = 1 + o.r.IntN(MaxReplicas); o.useDatacenters && o.r.IntN(3) > 0 {
+			b.Centers = randomDCReplicas(o.r)
 			b.To = b.Centers.Replicas()
 		}
 		own, _ := e.Resized(e.Column(b.Bucket, b.Made))
@@ -88,7 +88,7 @@ func (o *operator) resizes(e *Epoch) (out []Resize) {
 	return out
 }
 
-func (o *operator) take() Member {
+func (o *operator) takeSpare() Member {
 	m := o.spare[0]
 	o.spare = o.spare[1:]
 	return m
@@ -105,10 +105,10 @@ func (o *operator) run(epochs int) history {
 			h.begin(o.next(e), o.resizes(e)...)
 			continue
 		}
-		o.again = nil
+		o.abortedLayout = nil
 		commit := o.r.IntN(5) < 3
 		if !commit {
-			o.again = h.last().Next
+			o.abortedLayout = h.last().Next
 		}
 		h.end(commit)
 	}

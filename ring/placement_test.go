@@ -6,8 +6,8 @@ import (
 	"testing"
 )
 
-// asked generates random per-datacenter replica counts, possibly for datacenters without nodes.
-func asked(r *rand.Rand) Centers {
+// randomDCReplicas generates random per-datacenter replica counts, possibly for datacenters without nodes.
+func randomDCReplicas(r *rand.Rand) Centers {
 	centers := make(Centers)
 	for left := 1 + r.IntN(MaxReplicas); left > 0; {
 		n := 1 + r.IntN(left)
@@ -44,14 +44,14 @@ func TestPlacementAgainstOracle(t *testing.T) {
 	r := rand.New(rand.NewPCG(91, 1))
 	beyond := 0
 	for range 300 {
-		in := PlanInput{Members: randomCenters(r), Partitions: 1 << r.IntN(7)}
+		in := PlanInput{Members: randomMultiDCMembers(r), Partitions: 1 << r.IntN(7)}
 		in.Replicas = 1 + r.IntN(min(MaxReplicas, len(in.Members)))
 		l := mustPlan(t, in)
 		split, err := Split(l, 4*l.Partitions(), 1)
 		if err != nil {
 			t.Fatal(err)
 		}
-		centers := asked(r)
+		centers := randomDCReplicas(r)
 		s, cut := newPlacement(l, centers.Replicas(), centers), newPlacement(split, centers.Replicas(), centers)
 		for range 8 {
 			p := r.IntN(l.Partitions())
@@ -88,7 +88,7 @@ func TestPlacementAgainstOracle(t *testing.T) {
 func TestPlacementIsBalanced(t *testing.T) {
 	r := rand.New(rand.NewPCG(92, 1))
 	for _, sizes := range [][][]int{{{3, 3, 3}, {3, 3, 3}}, {{3, 3, 3}, {3, 3, 3}, {3, 3, 3}}, {{4, 4, 4}, {2, 2}, {1, 1, 1}}} {
-		l := mustPlan(t, PlanInput{Members: spreadMembers(r, sizes...), Partitions: 1024, Replicas: MaxReplicas})
+		l := mustPlan(t, PlanInput{Members: multiDCMembers(r, sizes...), Partitions: 1024, Replicas: MaxReplicas})
 		for _, centers := range []Centers{{"d0": 3, "d1": 2}, {"d0": 3}, {"d0": 5, "d1": 1}, {"d0": 1, "d1": 1}} {
 			s := newPlacement(l, centers.Replicas(), centers)
 			owned, zones := make([]float64, len(l.members)), make(map[uint16]bool)

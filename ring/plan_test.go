@@ -55,7 +55,7 @@ func TestPlanSpreadsAndBalances(t *testing.T) {
 		in := randomInput(r)
 		l := mustPlan(t, in)
 		for p := range l.Partitions() {
-			checkRounds(t, l, l.Owners(p, in.Replicas))
+			checkZoneSpread(t, l, l.Owners(p, in.Replicas))
 		}
 		for n := 1; n <= in.Replicas; n++ {
 			checkBalance(t, in, l, n)
@@ -152,7 +152,7 @@ func TestPlanEqualNodesDifferByOne(t *testing.T) {
 			}
 			l := mustPlan(t, PlanInput{Members: testMembers(r, nodes, zones), Partitions: 128, Replicas: min(MaxReplicas, nodes)})
 			for n := 1; n <= l.Replicas(); n++ {
-				if d := difference(l, n); d > 1 {
+				if d := countImbalance(l, n); d > 1 {
 					t.Errorf("%d nodes in %d zones, N=%d: counts differ by %d", nodes, zones, n, d)
 				}
 			}
@@ -160,8 +160,8 @@ func TestPlanEqualNodesDifferByOne(t *testing.T) {
 	}
 }
 
-// difference returns the gap between the largest and smallest per-member partition counts.
-func difference(l *Layout, n int) int {
+// countImbalance returns the gap between the largest and smallest per-member partition counts.
+func countImbalance(l *Layout, n int) int {
 	c := counts(l, n)
 	low, high := math.MaxInt, 0
 	for _, m := range l.Members() {
@@ -436,8 +436,8 @@ func TestPlanSequentialJoinsInAnyZones(t *testing.T) {
 	}
 }
 
-// TestPlanJoinThatNoLayoutFits is the example in docs/internals/topology.md.
-func TestPlanJoinThatNoLayoutFits(t *testing.T) {
+// TestPlanJoinWithUnavoidableMoves is the example in docs/internals/topology.md.
+func TestPlanJoinWithUnavoidableMoves(t *testing.T) {
 	long.Test(t)
 	members := testMembers(rand.New(rand.NewPCG(17, 17)), 12, 1)
 	for i, zone := range []string{"a", "a", "a", "b", "b", "c", "c", "e", "d", "d", "d", "a"} {
@@ -451,10 +451,10 @@ func TestPlanJoinThatNoLayoutFits(t *testing.T) {
 	})
 }
 
-// TestPlanSpreadsNewcomers checks that a partition keeps a quorum of its owners while other
+// TestPlanSpreadsNewOwners checks that a partition keeps a quorum of its owners while other
 // partitions have no new owner. This keeps requests fast and preserves redundancy during the
 // rebalance.
-func TestPlanSpreadsNewcomers(t *testing.T) {
+func TestPlanSpreadsNewOwners(t *testing.T) {
 	r := rand.New(rand.NewPCG(11, 11))
 	for _, c := range []struct{ nodes, more, zones, partitions int }{
 		{5, 1, 1, 64}, {5, 3, 1, 64}, {6, 3, 1, 256}, {12, 6, 1, 256}, {20, 10, 1, 1024}, {12, 4, 3, 1024}, {8, 2, 4, 1024}, {20, 10, 5, 1024},
@@ -479,9 +479,9 @@ func TestPlanSpreadsNewcomers(t *testing.T) {
 	}
 }
 
-// TestPlanFollowsMembers repeatedly changes members, zones, weights and the owner list length
+// TestPlanAfterRandomChanges repeatedly changes members, zones, weights and the owner list length
 // together, and checks zone spread and balance.
-func TestPlanFollowsMembers(t *testing.T) {
+func TestPlanAfterRandomChanges(t *testing.T) {
 	r := rand.New(rand.NewPCG(7, 7))
 	for range long.Rounds(40) {
 		in := randomInput(r)
@@ -498,7 +498,7 @@ func TestPlanFollowsMembers(t *testing.T) {
 			in.Members, in.Replicas = next.Members, next.Replicas
 			l := mustPlan(t, in)
 			for p := range l.Partitions() {
-				checkRounds(t, l, l.Owners(p, in.Replicas))
+				checkZoneSpread(t, l, l.Owners(p, in.Replicas))
 			}
 			for n := 1; n <= in.Replicas; n++ {
 				checkBalance(t, in, l, n)
@@ -507,9 +507,9 @@ func TestPlanFollowsMembers(t *testing.T) {
 	}
 }
 
-// TestPlanScattersPartners checks that a node shares partitions with most other nodes, so that its
+// TestPlanScatterWidth checks that a node shares partitions with most other nodes, so that its
 // load does not fall on a few neighbors when it fails.
-func TestPlanScattersPartners(t *testing.T) {
+func TestPlanScatterWidth(t *testing.T) {
 	l := mustPlan(t, PlanInput{Members: testMembers(rand.New(rand.NewPCG(8, 8)), 40, 1), Partitions: 1024, Replicas: 3})
 	failed := l.Members()[0].ID
 	partners := make(map[NodeID]bool)
@@ -533,7 +533,7 @@ func TestPlanAtTheBounds(t *testing.T) {
 	}
 	l := mustPlan(t, PlanInput{Members: testMembers(r, 1000, 3), Partitions: 16384, Replicas: 7})
 	for n := 1; n <= 3; n++ {
-		if d := difference(l, n); d > 1 {
+		if d := countImbalance(l, n); d > 1 {
 			t.Errorf("1,000 nodes, N=%d: counts differ by %d", n, d)
 		}
 	}
@@ -575,7 +575,7 @@ func TestPlanTerminatesAfterZoneChanges(t *testing.T) {
 		in.Members = append(in.Members, more...)
 		l := mustPlan(t, in)
 		for p := range l.Partitions() {
-			checkRounds(t, l, l.Owners(p, in.Replicas))
+			checkZoneSpread(t, l, l.Owners(p, in.Replicas))
 		}
 	}
 }

@@ -50,7 +50,7 @@ func TestPreferenceAgainstOracle(t *testing.T) {
 			if want := oraclePreference(l, p); !slices.Equal(got, want) {
 				t.Fatalf("zones %v: got %v, want %v", zoneSizes(l), got, want)
 			}
-			checkRounds(t, l, got)
+			checkZoneSpread(t, l, got)
 			if len(got) != len(l.Members()) {
 				t.Fatalf("%d of %d members are on the list", len(got), len(l.Members()))
 			}

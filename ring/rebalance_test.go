@@ -8,13 +8,13 @@ import (
 
 var worldQuorums = []Quorums{{3, 2, 2}, {2, 1, 2}, {2, 2, 1}, {3, 1, 3}, {3, 3, 1}, {1, 1, 1}, {5, 3, 3}, {3, 2, 3}, {3, 3, 3}}
 
-// TestMovesLoseNothing checks that no write is lost across random rebalances, retries and splits,
+// TestRebalancesLoseNoWrites checks that no write is lost across random rebalances, retries and splits,
 // however late the nodes learn of them.
-func TestMovesLoseNothing(t *testing.T) {
+func TestRebalancesLoseNoWrites(t *testing.T) {
 	commits, reads := 0, 0
 	for seed := range uint64(300) {
-		w := newWorld(seed, worldQuorums[seed%uint64(len(worldQuorums))], broken{})
-		w.thin = true
+		w := newWorld(seed, worldQuorums[seed%uint64(len(worldQuorums))], disabledRules{})
+		w.checkDrops = true
 		if w.run(2000); w.violation != "" {
 			t.Fatalf("seed %d, %+v: %s", seed, w.q, w.violation)
 		}
@@ -27,33 +27,33 @@ func TestMovesLoseNothing(t *testing.T) {
 	}
 }
 
-// TestEveryMoveRuleIsNeeded checks that disabling any rebalance rule violates an invariant. Two of
+// TestEveryRebalanceRuleIsNeeded checks that disabling any rebalance rule violates an invariant. Two of
 // the rules protect the replicas beyond the quorum, not the quorum itself.
-func TestEveryMoveRuleIsNeeded(t *testing.T) {
+func TestEveryRebalanceRuleIsNeeded(t *testing.T) {
 	long.Test(t)
 	for name, c := range map[string]struct {
-		off  broken
+		off  disabledRules
 		thin bool
 		from uint64 // first seed to try; if nonzero, it is known to cause a violation
 	}{
-		"no fence":                            {off: broken{fence: true}},
-		"owner sets compared, not changed":    {off: broken{changed: true}, from: 2334},
-		"pulls are not fenced":                {off: broken{pullFence: true}},
-		"only the old layout is read":         {off: broken{readOld: true}, from: 92},
-		"only the new layout is read":         {off: broken{readNew: true}},
-		"one source is enough":                {off: broken{oneSource: true}},
-		"sources for what is acknowledged":    {off: broken{forAcked: true}},
-		"owners that stay do not pull":        {off: broken{stayersSkip: true}},
-		"commit without the old owners":       {off: broken{commitUnfenced: true}, from: 547},
-		"commit with nobody complete":         {off: broken{commitIncomplete: true}},
-		"an origin is used again":             {off: broken{reuseName: true}},
-		"drop before all owners are complete": {off: broken{dropEarly: true}, thin: true},
-		"sources of two layouts add up":       {off: broken{keepSources: true}, thin: true, from: 450},
+		"no fence":                            {off: disabledRules{fence: true}},
+		"owner sets compared, not changed":    {off: disabledRules{changed: true}, from: 2334},
+		"pulls are not fenced":                {off: disabledRules{streamFence: true}},
+		"only the old layout is read":         {off: disabledRules{readOld: true}, from: 92},
+		"only the new layout is read":         {off: disabledRules{readNew: true}},
+		"one source is enough":                {off: disabledRules{oneSource: true}},
+		"sources for what is acknowledged":    {off: disabledRules{writeQuorumSources: true}},
+		"owners that stay do not pull":        {off: disabledRules{retainedOwnersSkip: true}},
+		"commit without the old owners":       {off: disabledRules{commitUnfenced: true}, from: 547},
+		"commit with nobody complete":         {off: disabledRules{commitIncomplete: true}},
+		"an origin is used again":             {off: disabledRules{reuseName: true}},
+		"drop before all owners are complete": {off: disabledRules{dropEarly: true}, thin: true},
+		"sources of two layouts add up":       {off: disabledRules{keepSources: true}, thin: true, from: 450},
 	} {
 		t.Run(name, func(t *testing.T) {
 			for seed := c.from; seed < c.from+3000; seed++ {
 				w := newWorld(seed, worldQuorums[seed%uint64(len(worldQuorums))], c.off)
-				w.thin = c.thin
+				w.checkDrops = c.thin
 				if w.run(2000); w.violation != "" {
 					t.Logf("seed %d, %+v: %s", seed, w.q, w.violation)
 					return

@@ -9,32 +9,32 @@ import (
 
 var testBuckets = []Resize{{Bucket: 9, Made: 3}, {Bucket: 5, Made: 3}, {Bucket: 1 << 60, Made: 1}}
 
-// sized is an owner set with the replication factor that determines its quorums, and the requested
+// replicaConfig is an owner set with the replication factor that determines its quorums, and the requested
 // replica counts per datacenter.
-type sized struct {
+type replicaConfig struct {
 	set     uint32
 	n       int
 	centers string
 }
 
 // bucketOracle stores a bucket's owners, indexed by epoch, cell and layout (base or next).
-type bucketOracle [][oracleCells][2]sized
+type bucketOracle [][oracleCells][2]replicaConfig
 
 func newBucketOracle(h history, b Resize) (o bucketOracle) {
 	bits := nodeBits()
 	for _, e := range h {
 		c := e.Column(b.Bucket, b.Made)
-		var at [oracleCells][2]sized
-		of := func(l *Layout, cell, n int, centers Centers) sized {
+		var at [oracleCells][2]replicaConfig
+		of := func(l *Layout, cell, n int, centers Centers) replicaConfig {
 			p := l.PartitionOf(cellToken(cell))
 			if centers == nil {
-				return sized{bits(l, l.Owners(p, n)), n, ""}
+				return replicaConfig{bits(l, l.Owners(p, n)), n, ""}
 			}
-			return sized{bits(l, oraclePlacement(l, p, centers, 1)), n, centers.String()}
+			return replicaConfig{bits(l, oraclePlacement(l, p, centers, 1)), n, centers.String()}
 		}
 		own, _ := e.Resized(c)
 		for i := range at {
-			at[i] = [2]sized{of(e.Base, i, e.Replicas(c), own.Centers),
+			at[i] = [2]replicaConfig{of(e.Base, i, e.Replicas(c), own.Centers),
 				of(e.partitioningLayout(), i, e.NextReplicas(c), own.NextCenters)}
 		}
 		o = append(o, at)
@@ -66,7 +66,7 @@ func TestReplicationGroupsAgainstOracle(t *testing.T) {
 	resized, aborted := 0, 0
 	for i := range 120 {
 		o := newOperator(r)
-		o.buckets, o.far = testBuckets, i%2 == 1
+		o.buckets, o.useDatacenters = testBuckets, i%2 == 1
 		h := o.run(14)
 		shared := newOracle(h)
 		for _, b := range testBuckets {
@@ -83,7 +83,7 @@ func TestReplicationGroupsAgainstOracle(t *testing.T) {
 					}
 				}
 				for p := range e.Partitions() {
-					checkColumn(t, e, p, c, of, i)
+					checkReplicationGroup(t, e, p, c, of, i)
 				}
 			}
 		}
@@ -104,7 +104,7 @@ func TestReplicationGroupsAgainstOracle(t *testing.T) {
 						t.Fatalf("epoch %d, partition %d, N=%d: origin %d, want %d", i, p, n, got, want)
 					}
 				}
-				if got, want := e.lastBucketDepartureEpoch(n), leftAt(h[:i+1], n); got != want {
+				if got, want := e.lastBucketDepartureEpoch(n), oracleDepartureEpoch(h[:i+1], n); got != want {
 					t.Fatalf("epoch %d: a bucket left N=%d at %d, want %d", i, n, got, want)
 				}
 			}
@@ -115,8 +115,8 @@ func TestReplicationGroupsAgainstOracle(t *testing.T) {
 	}
 }
 
-// leftAt returns the last epoch in which a bucket left the shared replication group n.
-func leftAt(h history, n int) (at uint64) {
+// oracleDepartureEpoch returns the last epoch in which a bucket left the shared replication group n.
+func oracleDepartureEpoch(h history, n int) (at uint64) {
 	for i, e := range h {
 		for _, b := range testBuckets {
 			if b.Made == n && i > 0 && e.Column(b.Bucket, n) != h[i-1].Column(b.Bucket, n) {
@@ -127,7 +127,7 @@ func leftAt(h history, n int) (at uint64) {
 	return at
 }
 
-func checkColumn(t *testing.T, e *Epoch, p, c int, of bucketOracle, i int) {
+func checkReplicationGroup(t *testing.T, e *Epoch, p, c int, of bucketOracle, i int) {
 	t.Helper()
 	changed, cell := uint64(0), -1
 	for k := range oracleCells {
@@ -162,7 +162,7 @@ func TestFollowsWithDedicatedGroups(t *testing.T) {
 	forged := 0
 	for i := range 80 {
 		o := newOperator(r)
-		o.buckets, o.far = testBuckets, i%2 == 1
+		o.buckets, o.useDatacenters = testBuckets, i%2 == 1
 		h := o.run(10)
 		for i, next := range h[1:] {
 			decoded, err := DecodeEpoch(AppendEpoch(nil, next))

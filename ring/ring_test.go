@@ -80,9 +80,9 @@ func zoneSizes(l *Layout) map[string]int {
 	return sizes
 }
 
-// checkRounds fails unless every prefix of list is spread across zones: no zone may have more nodes
+// checkZoneSpread fails unless every prefix of list is spread across zones: no zone may have more nodes
 // than the most even distribution requires.
-func checkRounds(t *testing.T, l *Layout, list []NodeID) {
+func checkZoneSpread(t *testing.T, l *Layout, list []NodeID) {
 	t.Helper()
 	zones, sizes := zonesOf(l), zoneSizes(l)
 	held := make(map[string]int)

@@ -9,9 +9,9 @@ import (
 	"testing"
 )
 
-// TestSuccessionAgainstOracle compares the tables that each epoch derives from its predecessor with
+// TestTransitionsAgainstOracle compares the tables that each epoch derives from its predecessor with
 // an oracle that keeps the full history.
-func TestSuccessionAgainstOracle(t *testing.T) {
+func TestTransitionsAgainstOracle(t *testing.T) {
 	r := rand.New(rand.NewPCG(71, 1))
 	split, aborted := 0, 0
 	for range 40 {
@@ -205,7 +205,7 @@ func TestRetriedRebalanceGetsNewOrigin(t *testing.T) {
 	}
 }
 
-func TestSuccessionRejectsInvalid(t *testing.T) {
+func TestInvalidTransitionsAreRejected(t *testing.T) {
 	r := rand.New(rand.NewPCG(76, 1))
 	members := testMembers(r, 3, 1)
 	plan := func(partitions int, version uint64) *Layout {
@@ -258,7 +258,7 @@ func TestSplit(t *testing.T) {
 			}
 		}
 		for p := range s.Partitions() {
-			checkRounds(t, s, s.Owners(p, s.Replicas()))
+			checkZoneSpread(t, s, s.Owners(p, s.Replicas()))
 		}
 	}
 	l := mustPlan(t, PlanInput{Members: testMembers(r, 2, 1), Partitions: 8, Replicas: 1})

@@ -6,28 +6,28 @@ import (
 	"slices"
 )
 
-// name returns the ID under which a node records that it has finished streaming. This is the origin
+// completionID returns the ID under which a node records that it has finished streaming. This is the origin
 // or, if reuseName is set, an ID of the owner set.
-func (w *world) name(e *Epoch, p int, origin uint64) uint64 {
-	if !w.off.reuseName {
+func (w *world) completionID(e *Epoch, p int, origin uint64) uint64 {
+	if !w.disabled.reuseName {
 		return origin
 	}
-	owners := e.Owners(p, w.column(e))
-	if origin != e.Origin(p, w.column(e)) {
-		owners = e.NextOwners(p, w.column(e))
+	owners := e.Owners(p, w.bucketGroup(e))
+	if origin != e.Origin(p, w.bucketGroup(e)) {
+		owners = e.NextOwners(p, w.bucketGroup(e))
 	}
 	set := setOf(owners)
-	if !slices.Contains(w.names, set) {
-		w.names = append(w.names, set)
+	if !slices.Contains(w.ownerSetsByID, set) {
+		w.ownerSetsByID = append(w.ownerSetsByID, set)
 	}
-	return uint64(slices.Index(w.names, set))
+	return uint64(slices.Index(w.ownerSetsByID, set))
 }
 
 // facts returns the current progress of all nodes, overstated where a commit rule is disabled.
 func (w *world) facts(e *Epoch) Facts {
 	complete := func(id NodeID, p int, origin uint64) bool {
 		for k := range worldRegisters {
-			if e.PartitionOf(registerToken(k)) == p && w.nodes[worldIndex(id)].complete[k]>>w.name(e, p, origin)&1 == 0 {
+			if e.PartitionOf(registerToken(k)) == p && w.nodes[worldIndex(id)].complete[k]>>w.completionID(e, p, origin)&1 == 0 {
 				return false
 			}
 		}
@@ -35,14 +35,14 @@ func (w *world) facts(e *Epoch) Facts {
 	}
 	return Facts{
 		Epoch: func(id NodeID) uint64 {
-			if w.off.commitUnfenced {
+			if w.disabled.commitUnfenced {
 				return math.MaxUint64
 			}
 			return uint64(w.nodes[worldIndex(id)].epoch)
 		},
 		Complete: func(id NodeID, p, n int, origin uint64) bool {
 			stays := slices.Contains(e.Owners(p, n), id) && (e.Origin(p, n) == 0 || complete(id, p, e.Origin(p, n)))
-			return w.off.commitIncomplete || w.off.stayersSkip && stays || complete(id, p, origin)
+			return w.disabled.commitIncomplete || w.disabled.retainedOwnersSkip && stays || complete(id, p, origin)
 		},
 	}
 }
@@ -53,17 +53,17 @@ func (w *world) drop(i, k int) {
 	e := w.log[w.nodes[i].epoch]
 	p := e.PartitionOf(registerToken(k))
 	sets := w.sets[w.nodes[i].epoch][k]
-	if (sets[0]|sets[1])>>i&1 != 0 || !w.off.dropEarly && !e.MayDrop(worldID(i), p, w.column(e), w.facts(e)) {
+	if (sets[0]|sets[1])>>i&1 != 0 || !w.disabled.dropEarly && !e.MayDrop(worldID(i), p, w.bucketGroup(e), w.facts(e)) {
 		return
 	}
 	dropped := w.nodes[i].data[k]
-	w.nodes[i].data[k], w.nodes[i].pulled[k] = 0, 0
+	w.nodes[i].data[k], w.nodes[i].streamedFrom[k] = 0, 0
 	last := w.log.last()
-	if !w.thin || last.Origin(last.PartitionOf(registerToken(k)), w.column(last)) != e.Origin(p, w.column(e)) {
+	if !w.checkDrops || last.Origin(last.PartitionOf(registerToken(k)), w.bucketGroup(last)) != e.Origin(p, w.bucketGroup(e)) {
 		return // skip the check if it is disabled or the owners may have changed again
 	}
-	for _, id := range e.Owners(p, w.column(e)) {
-		for epoch := range e.Origin(p, w.column(e)) {
+	for _, id := range e.Owners(p, w.bucketGroup(e)) {
+		for epoch := range e.Origin(p, w.bucketGroup(e)) {
 			if dropped&w.ackedAt[k][epoch]&^w.nodes[worldIndex(id)].data[k] != 0 {
 				w.violation = fmt.Sprintf("node %d drops a copy of register %d that an owner lacks", i, k)
 			}
@@ -76,16 +76,16 @@ func (w *world) drop(i, k int) {
 func (w *world) check() {
 	e := w.log.last()
 	for k := range worldRegisters {
-		owners := e.Owners(e.PartitionOf(registerToken(k)), w.column(e))
+		owners := e.Owners(e.PartitionOf(registerToken(k)), w.bucketGroup(e))
 		for n := range w.written[k] {
 			copies := uint(0)
 			for _, id := range owners {
 				copies |= uint(w.nodes[worldIndex(id)].data[k]>>n&1) << worldIndex(id)
 			}
 			for center, by := range []int{0, worldNodes - 1} {
-				if w.acked[center][k]>>n&1 == 1 && !w.held(copies, setOf(owners), needOf(w.q.W, w.replicas(e)[0]), by) ||
-					w.shown[center][k]>>n&1 == 1 && !w.held(copies, setOf(owners), w.lasting(len(owners)), by) {
-					w.violation = fmt.Sprintf("epoch %d: a write to register %d is on %d of its owners", e.Number, k, ones(copies))
+				if w.acked[center][k]>>n&1 == 1 && !w.isOnQuorum(copies, setOf(owners), resolveLevel(w.q.W, w.replicas(e)[0]), by) ||
+					w.observed[center][k]>>n&1 == 1 && !w.isOnQuorum(copies, setOf(owners), w.minCopiesAfterRead(len(owners)), by) {
+					w.violation = fmt.Sprintf("epoch %d: a write to register %d is on %d of its owners", e.Number, k, popCount(copies))
 				}
 			}
 		}

@@ -10,20 +10,20 @@ import (
 // worldBucket is the ID of the bucket that holds the registers.
 const worldBucket = 7
 
-// column returns the bucket's replication group in e.
-func (w *world) column(e *Epoch) int { return e.Column(worldBucket, w.q.N) }
+// bucketGroup returns the bucket's replication group in e.
+func (w *world) bucketGroup(e *Epoch) int { return e.Column(worldBucket, w.q.N) }
 
 // replicas returns the bucket's N in the base and next layouts of e.
 func (w *world) replicas(e *Epoch) [2]int {
-	n := [2]int{e.Replicas(w.column(e)), e.NextReplicas(w.column(e))}
-	if w.off.oldSize {
+	n := [2]int{e.Replicas(w.bucketGroup(e)), e.NextReplicas(w.bucketGroup(e))}
+	if w.disabled.oldSize {
 		n[1] = n[0]
 	}
 	return n
 }
 
-// listed returns the length of the owner lists.
-func (w *world) listed() int {
+// ownerListLen returns the length of the owner lists.
+func (w *world) ownerListLen() int {
 	if w.sizes == nil {
 		return w.q.N
 	}
@@ -36,24 +36,24 @@ func (w *world) resizes(e *Epoch) []Resize {
 		return nil
 	}
 	to := Resize{Bucket: worldBucket, Made: w.q.N, To: w.sizes[w.r.IntN(len(w.sizes))]}
-	if w.centers != nil && w.r.IntN(4) > 0 {
-		to.Centers = w.centers[w.r.IntN(len(w.centers))]
+	if w.dcReplicaChoices != nil && w.r.IntN(4) > 0 {
+		to.Centers = w.dcReplicaChoices[w.r.IntN(len(w.dcReplicaChoices))]
 		to.To = to.Centers.Replicas()
 	}
-	if own, _ := e.Resized(w.column(e)); to.To == e.Replicas(w.column(e)) && maps.Equal(to.Centers, own.Centers) {
+	if own, _ := e.Resized(w.bucketGroup(e)); to.To == e.Replicas(w.bucketGroup(e)) && maps.Equal(to.Centers, own.Centers) {
 		return nil
 	}
 	return []Resize{to}
 }
 
-// passes reports whether a node at e serves a request that was planned at the given epoch.
-func (w *world) passes(e *Epoch, epoch, p int, pull bool) bool {
-	planned := w.column(w.log[epoch])
+// passesEpochCheck reports whether a node at e serves a request that was planned at the given epoch.
+func (w *world) passesEpochCheck(e *Epoch, epoch, p int, pull bool) bool {
+	planned := w.bucketGroup(w.log[epoch])
 	first, last := e.PartitionRange(p)
 	switch {
-	case pull && !w.off.oldPulls:
+	case pull && !w.disabled.staleStreams:
 		return e.FenceRange(uint64(epoch), first, last, planned) == Serve
-	case pull, w.off.oldColumn:
+	case pull, w.disabled.staleGroup:
 		return e.Fence(uint64(epoch), p, planned) == Serve
 	}
 	return e.FenceBucket(uint64(epoch), p, worldBucket, planned) == Serve
@@ -61,13 +61,13 @@ func (w *world) passes(e *Epoch, epoch, p int, pull bool) bool {
 
 var resizeQuorums = []Quorums{{3, Majority, Majority}, {3, 1, All}, {3, All, 1}, {2, Majority, Majority}, {5, Majority, Majority}, {3, All, Majority}, {1, All, All}}
 
-// TestResizesLoseNothing runs the rebalance simulation for a bucket whose N changes back and forth,
+// TestResizesLoseNoWrites runs the rebalance simulation for a bucket whose N changes back and forth,
 // with or without a change of owners.
-func TestResizesLoseNothing(t *testing.T) {
+func TestResizesLoseNoWrites(t *testing.T) {
 	commits, reads, resized := 0, 0, 0
 	for seed := range uint64(300) {
-		w := newWorld(seed, resizeQuorums[seed%uint64(len(resizeQuorums))], broken{}, 1, 2, 3, 4, 5)
-		w.thin = true
+		w := newWorld(seed, resizeQuorums[seed%uint64(len(resizeQuorums))], disabledRules{}, 1, 2, 3, 4, 5)
+		w.checkDrops = true
 		if w.run(2000); w.violation != "" {
 			t.Fatalf("seed %d, %+v: %s", seed, w.q, w.violation)
 		}
@@ -86,34 +86,34 @@ func TestResizesLoseNothing(t *testing.T) {
 }
 
 var (
-	worldSpreads  = []Centers{{"a": 3, "b": 2}, {"a": 1, "b": 2}, {"a": 2}, {"b": 3}, {"a": 2, "b": 2}, {"a": 1, "b": 3}, {"a": 3, "b": 3}}
-	spreadQuorums = append([]Quorums{
+	worldDCReplicas = []Centers{{"a": 3, "b": 2}, {"a": 1, "b": 2}, {"a": 2}, {"b": 3}, {"a": 2, "b": 2}, {"a": 1, "b": 3}, {"a": 3, "b": 3}}
+	dcResizeQuorums = append([]Quorums{
 		{3, LocalQuorum, LocalQuorum}, {3, EachQuorum, LocalQuorum}, {3, LocalQuorum, EachQuorum}, {4, EachQuorum, EachQuorum}, {3, All, LocalOne},
 	}, resizeQuorums...)
 )
 
-func spreadWorld(seed uint64, off broken) *world {
-	w := newWorld(seed, spreadQuorums[seed%uint64(len(spreadQuorums))], off, 1, 2, 3, 4, 5)
-	w.centers = worldSpreads
+func newDCResizeWorld(seed uint64, off disabledRules) *world {
+	w := newWorld(seed, dcResizeQuorums[seed%uint64(len(dcResizeQuorums))], off, 1, 2, 3, 4, 5)
+	w.dcReplicaChoices = worldDCReplicas
 	return w
 }
 
-// TestSpreadsLoseNothing runs the resize simulation for a bucket whose replica counts per
+// TestDatacenterResizesLoseNoWrites runs the resize simulation for a bucket whose replica counts per
 // datacenter are repeatedly changed or cleared.
-func TestSpreadsLoseNothing(t *testing.T) {
+func TestDatacenterResizesLoseNoWrites(t *testing.T) {
 	long.Test(t)
 	commits, reads, named := 0, 0, 0
 	for seed := range uint64(300) {
-		w := spreadWorld(seed, broken{})
-		w.thin = true
+		w := newDCResizeWorld(seed, disabledRules{})
+		w.checkDrops = true
 		if w.run(2000); w.violation != "" {
 			t.Fatalf("seed %d, %+v: %s", seed, w.q, w.violation)
 		}
 		commits += w.commits
 		reads += w.reads
 		for i, e := range w.log[1:] {
-			own, _ := e.Resized(w.column(e))
-			if was, _ := w.log[i].Resized(w.column(w.log[i])); !e.Joint() && !maps.Equal(own.Centers, was.Centers) {
+			own, _ := e.Resized(w.bucketGroup(e))
+			if was, _ := w.log[i].Resized(w.bucketGroup(w.log[i])); !e.Joint() && !maps.Equal(own.Centers, was.Centers) {
 				named++
 			}
 		}
@@ -124,18 +124,18 @@ func TestSpreadsLoseNothing(t *testing.T) {
 	}
 }
 
-// TestSpreadsNeedTheirRules checks that disabling any of the listed rules violates an invariant
+// TestDatacenterResizeRulesAreNeeded checks that disabling any of the listed rules violates an invariant
 // when per-datacenter replica counts change.
-func TestSpreadsNeedTheirRules(t *testing.T) {
-	for name, off := range map[string]broken{
-		"replicas serve what was planned with the old column": {oldColumn: true},
+func TestDatacenterResizeRulesAreNeeded(t *testing.T) {
+	for name, off := range map[string]disabledRules{
+		"replicas serve what was planned with the old column": {staleGroup: true},
 		"both layouts' quorums go by the old N":               {oldSize: true},
 		"commit with nobody complete":                         {commitIncomplete: true},
 		"one source is enough":                                {oneSource: true},
 	} {
 		t.Run(name, func(t *testing.T) {
 			for seed := range uint64(3000) {
-				w := spreadWorld(seed, off)
+				w := newDCResizeWorld(seed, off)
 				if w.run(2000); w.violation != "" {
 					t.Logf("seed %d, %+v: %s", seed, w.q, w.violation)
 					return
@@ -149,10 +149,10 @@ func TestSpreadsNeedTheirRules(t *testing.T) {
 // TestEveryResizeRuleIsNeeded checks that disabling either resize rule violates an invariant.
 func TestEveryResizeRuleIsNeeded(t *testing.T) {
 	for name, c := range map[string]struct {
-		off broken
+		off disabledRules
 	}{
-		"replicas serve what was planned with the old column": {off: broken{oldColumn: true}},
-		"both layouts' quorums go by the old N":               {off: broken{oldSize: true}},
+		"replicas serve what was planned with the old column": {off: disabledRules{staleGroup: true}},
+		"both layouts' quorums go by the old N":               {off: disabledRules{oldSize: true}},
 	} {
 		t.Run(name, func(t *testing.T) {
 			for seed := range uint64(3000) {
@@ -173,12 +173,12 @@ func TestEveryResizeRuleIsNeeded(t *testing.T) {
 // 3 lacks.
 func TestStreamAfterBucketLeftGroup(t *testing.T) {
 	for _, off := range []bool{false, true} {
-		w := newWorld(1, Quorums{3, Majority, Majority}, broken{oldPulls: off}, 5)
-		w.thin, w.cut = true, worldNodes
+		w := newWorld(1, Quorums{3, Majority, Majority}, disabledRules{staleStreams: off}, 5)
+		w.checkDrops, w.partitionedNode = true, worldNodes
 		members := w.log[0].Base.Members()
 		layout := func(version uint64, owners ...uint16) *Layout { return newLayout(version, members, 1, 6, owners) }
 		w.log, w.sets = history{Genesis(layout(0, 0, 1, 2, 3, 4, 5))}, nil
-		w.note()
+		w.recordOwnerSets()
 		at := func(epoch int, nodes ...int) {
 			for _, i := range nodes {
 				w.nodes[i].epoch = epoch
@@ -186,30 +186,30 @@ func TestStreamAfterBucketLeftGroup(t *testing.T) {
 		}
 		pull := func(by, from int) {
 			for k := range worldRegisters {
-				w.pull(by, from, k)
+				w.streamRegister(by, from, k)
 			}
 		}
 		w.ackedAt[0][0], w.nodes[0].data[0], w.nodes[2].data[0] = 1, 1, 1
 		w.log.begin(layout(1, 0, 1, 3, 2, 4, 5))
-		w.note()
+		w.recordOwnerSets()
 		at(1, 0, 1, 2, 3)
 		pull(0, 0)
 		pull(0, 1)
 		pull(1, 1)
 		pull(1, 0)
-		if blocked := w.log.last().MayCommit(w.rules(w.log.last()), w.facts(w.log.last())); len(blocked) > 0 {
+		if blocked := w.log.last().MayCommit(w.rebalanceQuorums(w.log.last()), w.facts(w.log.last())); len(blocked) > 0 {
 			t.Fatal(blocked)
 		}
 		w.log.end(true)
-		w.note()
+		w.recordOwnerSets()
 		w.log.begin(layout(3, 0, 1, 3, 2, 4, 5), Resize{Bucket: worldBucket, Made: 3, To: 5})
-		w.note()
+		w.recordOwnerSets()
 		at(2, 3)
 		at(3, 0, 1, 2)
 		pull(3, 0)
 		pull(3, 1)
 		w.log.end(false)
-		w.note()
+		w.recordOwnerSets()
 		at(4, 0, 1, 2, 3)
 		w.drop(2, 0)
 		if (w.violation != "") != off {

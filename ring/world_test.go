@@ -13,72 +13,72 @@ const (
 	worldEpochs    = 48
 )
 
-// broken selects the protocol rules that a simulation disables.
-type broken struct {
-	fence, changed, pullFence         bool // epoch check: skip it; compare owner sets; skip it for streams
+// disabledRules selects the protocol rules that a simulation disables.
+type disabledRules struct {
+	fence, changed, streamFence       bool // epoch check: skip it; compare owner sets; skip it for streams
 	readOld, readNew                  bool // in a joint epoch only one layout's quorum is read
-	oneSource, stayersSkip            bool
-	forAcked                          bool // use only enough sources to intersect every write quorum
+	oneSource, retainedOwnersSkip     bool
+	writeQuorumSources                bool // use only enough sources to intersect every write quorum
 	commitUnfenced, commitIncomplete  bool
 	dropEarly, keepSources, reuseName bool
-	byNumber                          bool // use global majorities in place of per-datacenter quorums
-	oldColumn, oldPulls, oldSize      bool // see world_resize_test.go
+	globalMajority                    bool // use global majorities in place of per-datacenter quorums
+	staleGroup, staleStreams, oldSize bool // see world_resize_test.go
 }
 
 // world simulates a small cluster that rebalances using this package while clients read and write.
 // Each register stores the set of writes that it has received, which is as demanding as any real
 // value: a write is lost as soon as some quorum misses it.
 type world struct {
-	r         *rand.Rand
-	q         Quorums
-	off       broken
-	log       history
-	sets      [][worldRegisters][2]uint // by epoch: the owners in both layouts
-	nodes     []worldNode
-	ops       []operation
-	written   [worldRegisters]int
-	acked     [2][worldRegisters]uint64           // acknowledged writes, by coordinator datacenter (0 if only one)
-	ackedAt   [worldRegisters][worldEpochs]uint64 // acknowledged writes, by the epoch they were planned at
-	shown     [2][worldRegisters]uint64           // like acked, for writes returned by reads, acknowledged or not
-	pool      [][worldRegisters][]uint16          // owner lists for new layouts; few, so that layouts recur
-	names     []uint                              // owner sets by ID; replaces origins under reuseName
-	version   uint64
-	sizes     []int     // candidate values of N; nil disables resizing
-	centers   []Centers // candidate per-datacenter replica counts
-	cut       int       // the partitioned node; none if >= worldNodes
-	commits   int
-	reads     int
-	violation string // the first invariant violation
-	thin      bool   // also fail if a drop leaves an owner without a write that it should have
+	r                *rand.Rand
+	q                Quorums
+	disabled         disabledRules
+	log              history
+	sets             [][worldRegisters][2]uint // by epoch: the owners in both layouts
+	nodes            []worldNode
+	ops              []operation
+	written          [worldRegisters]int
+	acked            [2][worldRegisters]uint64           // acknowledged writes, by coordinator datacenter (0 if only one)
+	ackedAt          [worldRegisters][worldEpochs]uint64 // acknowledged writes, by the epoch they were planned at
+	observed         [2][worldRegisters]uint64           // like acked, for writes returned by reads, acknowledged or not
+	pool             [][worldRegisters][]uint16          // owner lists for new layouts; few, so that layouts recur
+	ownerSetsByID    []uint                              // owner sets by ID; replaces origins under reuseName
+	version          uint64
+	sizes            []int     // candidate values of N; nil disables resizing
+	dcReplicaChoices []Centers // candidate per-datacenter replica counts
+	partitionedNode  int       // the partitioned node; none if >= worldNodes
+	commits          int
+	reads            int
+	violation        string // the first invariant violation
+	checkDrops       bool   // also fail if a drop leaves an owner without a write that it should have
 }
 
 type worldNode struct {
-	epoch     int
-	data      [worldRegisters]uint64
-	complete  [worldRegisters]uint64 // bitmask of fully streamed origins
-	pulled    [worldRegisters]uint   // bitmask of sources streamed so far
-	pulledAt  [worldRegisters]int    // epoch of the last stream
-	pulledFor [worldRegisters]uint64 // origin of the last stream
+	epoch        int
+	data         [worldRegisters]uint64
+	complete     [worldRegisters]uint64 // bitmask of fully streamed origins
+	streamedFrom [worldRegisters]uint   // bitmask of sources streamed so far
+	streamEpoch  [worldRegisters]int    // epoch of the last stream
+	streamOrigin [worldRegisters]uint64 // origin of the last stream
 }
 
 // operation is an in-flight put or get. Its messages may be delayed arbitrarily.
 type operation struct {
-	read     bool
-	by       int
-	epoch    int
-	register int
-	write    uint64
-	answered uint   // bitmask of nodes that responded
-	seen     uint64 // union of the read responses
-	alike    uint64 // intersection of the read responses
-	joins    bool   // the quorum's responses differed, and read repair is in progress
-	joined   uint   // bitmask of nodes that acknowledged the read repair
-	want     uint64 // writes that were acknowledged or read before this read began
+	read             bool
+	coordinatorIndex int
+	epoch            int
+	register         int
+	write            uint64
+	answered         uint   // bitmask of nodes that responded
+	seen             uint64 // union of the read responses
+	seenByAll        uint64 // intersection of the read responses
+	repairing        bool   // the quorum's responses differed, and read repair is in progress
+	repairAcks       uint   // bitmask of nodes that acknowledged the read repair
+	want             uint64 // writes that were acknowledged or read before this read began
 }
 
-func newWorld(seed uint64, q Quorums, off broken, sizes ...int) *world {
+func newWorld(seed uint64, q Quorums, off disabledRules, sizes ...int) *world {
 	r := rand.New(rand.NewPCG(seed, 81))
-	w := &world{r: r, q: q, off: off, sizes: sizes, nodes: make([]worldNode, worldNodes), cut: r.IntN(2 * worldNodes)}
+	w := &world{r: r, q: q, disabled: off, sizes: sizes, nodes: make([]worldNode, worldNodes), partitionedNode: r.IntN(2 * worldNodes)}
 	var members []Member
 	for i := range worldNodes {
 		members = append(members, Member{ID: worldID(i), Weight: 1, Zone: w.zone(i)})
@@ -86,15 +86,15 @@ func newWorld(seed uint64, q Quorums, off broken, sizes ...int) *world {
 	for range 3 {
 		var rows [worldRegisters][]uint16
 		for k := range rows {
-			if rows[k] = w.row(); k > 0 && len(w.pool) > 0 && r.IntN(3) > 0 {
+			if rows[k] = w.randomOwnerList(); k > 0 && len(w.pool) > 0 && r.IntN(3) > 0 {
 				rows[k] = w.pool[0][k] // most rebalances affect one register
 			}
 		}
 		w.pool = append(w.pool, rows)
 	}
 	partitions := 1 << r.IntN(3)
-	w.log = history{Genesis(newLayout(0, members, partitions, w.listed(), w.rows(w.pool[0], partitions, w.listed())))}
-	w.note()
+	w.log = history{Genesis(newLayout(0, members, partitions, w.ownerListLen(), w.rows(w.pool[0], partitions, w.ownerListLen())))}
+	w.recordOwnerSets()
 	return w
 }
 
@@ -109,19 +109,19 @@ func setOf(ids []NodeID) (set uint) {
 	return set
 }
 
-// note records the owner sets of the latest epoch.
-func (w *world) note() {
+// recordOwnerSets records the owner sets of the latest epoch.
+func (w *world) recordOwnerSets() {
 	e := w.log.last()
 	var sets [worldRegisters][2]uint
 	for k := range sets {
 		p := e.PartitionOf(registerToken(k))
-		sets[k] = [2]uint{setOf(e.Owners(p, w.column(e))), setOf(e.NextOwners(p, w.column(e)))}
+		sets[k] = [2]uint{setOf(e.Owners(p, w.bucketGroup(e))), setOf(e.NextOwners(p, w.bucketGroup(e)))}
 	}
 	w.sets = append(w.sets, sets)
 }
 
-// row returns a random owner list, or one from the previous layout with one owner replaced.
-func (w *world) row() []uint16 {
+// randomOwnerList returns a random owner list, or one from the previous layout with one owner replaced.
+func (w *world) randomOwnerList() []uint16 {
 	row := make([]uint16, 0, worldNodes)
 	for _, i := range w.r.Perm(worldNodes) {
 		row = append(row, uint16(i))
@@ -142,27 +142,29 @@ func (w *world) rows(from [worldRegisters][]uint16, partitions, replicas int) (o
 	return owners
 }
 
-// register returns a random register index, biased toward 0.
-func (w *world) register() int { return max(0, w.r.IntN(3*worldRegisters)-2*worldRegisters) }
+// randomRegister returns a random register index, biased toward 0.
+func (w *world) randomRegister() int { return max(0, w.r.IntN(3*worldRegisters)-2*worldRegisters) }
 
 func registerToken(k int) Token { return Token(k) << 62 }
 
-func (w *world) reach(i, j int) bool { return i == j || i != w.cut && j != w.cut }
+func (w *world) canReach(i, j int) bool {
+	return i == j || i != w.partitionedNode && j != w.partitionedNode
+}
 
 // accept runs node i's epoch check and reports whether the node serves the request.
 func (w *world) accept(i, epoch, k int, pull bool) bool {
 	n := &w.nodes[i]
-	if epoch > n.epoch && !(pull && w.off.pullFence) {
+	if epoch > n.epoch && !(pull && w.disabled.streamFence) {
 		n.epoch = epoch
 	}
 	e := w.log[n.epoch]
 	switch {
-	case w.off.fence || pull && w.off.pullFence:
+	case w.disabled.fence || pull && w.disabled.streamFence:
 		return true
-	case w.off.changed:
+	case w.disabled.changed:
 		return w.sets[epoch][k] == w.sets[n.epoch][k]
 	}
-	return w.passes(e, epoch, e.PartitionOf(registerToken(k)), pull)
+	return w.passesEpochCheck(e, epoch, e.PartitionOf(registerToken(k)), pull)
 }
 
 func (w *world) start(read bool) {
@@ -170,9 +172,9 @@ func (w *world) start(read bool) {
 		at := w.r.IntN(len(w.ops))
 		w.ops = slices.Delete(w.ops, at, at+1)
 	}
-	k := w.register()
+	k := w.randomRegister()
 	by := w.r.IntN(worldNodes)
-	op := operation{read: read, register: k, by: by, epoch: w.nodes[by].epoch, alike: math.MaxUint64, want: w.promised(by, k)}
+	op := operation{read: read, register: k, coordinatorIndex: by, epoch: w.nodes[by].epoch, seenByAll: math.MaxUint64, want: w.requiredWrites(by, k)}
 	if !read {
 		if w.written[k] == 64 {
 			return
@@ -189,102 +191,102 @@ func (w *world) deliver(at, i int) {
 	old, next := w.sets[op.epoch][op.register][0], w.sets[op.epoch][op.register][1]
 	n := w.replicas(w.log[op.epoch])
 	switch {
-	case op.read && w.off.readOld:
+	case op.read && w.disabled.readOld:
 		next, n[1] = old, n[0]
-	case op.read && w.off.readNew:
+	case op.read && w.disabled.readNew:
 		old, n[0] = next, n[1]
 	}
 	answered := &op.answered
-	if op.joins {
-		answered = &op.joined
+	if op.repairing {
+		answered = &op.repairAcks
 	}
-	if (old|next)&^*answered&(1<<i) == 0 || !w.reach(op.by, i) || !w.accept(i, op.epoch, op.register, false) {
+	if (old|next)&^*answered&(1<<i) == 0 || !w.canReach(op.coordinatorIndex, i) || !w.accept(i, op.epoch, op.register, false) {
 		return
 	}
 	*answered |= 1 << i
 	data := &w.nodes[i].data[op.register]
-	need := func(n int) int { return needOf(w.q.W, n) }
+	need := func(n int) int { return resolveLevel(w.q.W, n) }
 	switch {
 	case !op.read:
 		*data |= op.write
-	case op.joins:
+	case op.repairing:
 		*data |= op.seen
-		need = w.stable
+		need = w.readRepairQuorum
 	default:
 		op.seen |= *data
-		op.alike &= *data
-		need = func(n int) int { return needOf(w.q.R, n) }
+		op.seenByAll &= *data
+		need = func(n int) int { return resolveLevel(w.q.R, n) }
 	}
-	if !enough(*answered, old, need(n[0]), op.by) || !enough(*answered, next, need(n[1]), op.by) {
+	if !containsQuorum(*answered, old, need(n[0]), op.coordinatorIndex) || !containsQuorum(*answered, next, need(n[1]), op.coordinatorIndex) {
 		return
 	}
 	switch {
 	case !op.read:
-		w.acked[w.center(op.by)][op.register] |= op.write
+		w.acked[w.datacenterIndex(op.coordinatorIndex)][op.register] |= op.write
 		w.ackedAt[op.register][op.epoch] |= op.write
-	case !op.joins && op.alike != op.seen:
-		op.joins = true
+	case !op.repairing && op.seenByAll != op.seen:
+		op.repairing = true
 		return
 	default:
 		w.reads++
 		if op.want&^op.seen != 0 {
 			w.violation = fmt.Sprintf("a read of register %d at epoch %d misses what was acknowledged, or shown", op.register, op.epoch)
 		}
-		if 2*needOf(w.q.R, n[0]) > n[0] && 2*needOf(w.q.R, n[1]) > n[1] || IsPerDatacenter(w.q.R) && w.q.R != LocalOne { // otherwise reads are not monotonic, even without a rebalance
-			w.shown[w.center(op.by)][op.register] |= op.seen
+		if 2*resolveLevel(w.q.R, n[0]) > n[0] && 2*resolveLevel(w.q.R, n[1]) > n[1] || IsPerDatacenter(w.q.R) && w.q.R != LocalOne { // otherwise reads are not monotonic, even without a rebalance
+			w.observed[w.datacenterIndex(op.coordinatorIndex)][op.register] |= op.seen
 		}
 	}
 	w.ops = slices.Delete(w.ops, at, at+1)
 }
 
-// stable returns how many of n owners must store a value before a read returns it.
-func (w *world) stable(n int) int {
-	if r := needOf(w.q.R, n); r != 1 && !IsPerDatacenter(r) {
+// readRepairQuorum returns how many of n owners must store a value before a read returns it.
+func (w *world) readRepairQuorum(n int) int {
+	if r := resolveLevel(w.q.R, n); r != 1 && !IsPerDatacenter(r) {
 		return n - r + 1
 	}
-	return needOf(w.q.R, n)
+	return resolveLevel(w.q.R, n)
 }
 
-// needOf returns the number of responses that level requires from n owners. Datacenter-aware levels
+// resolveLevel returns the number of responses that level requires from n owners. Datacenter-aware levels
 // are returned unchanged.
-func needOf(level, n int) int {
+func resolveLevel(level, n int) int {
 	if IsPerDatacenter(level) {
 		return level
 	}
 	return RequiredResponses(level, n)
 }
 
-// pull streams register k from source node s to node t.
-func (w *world) pull(t, s, k int) {
+// streamRegister streams register k from source node s to node t.
+func (w *world) streamRegister(t, s, k int) {
 	n := &w.nodes[t]
 	e := w.log[n.epoch]
 	p := e.PartitionOf(registerToken(k))
-	pull, ok := e.Pull(worldID(t), p, w.rules(e))
-	name := w.name(e, p, pull.Origin)
-	if !ok || n.complete[k]>>name&1 != 0 || setOf(pull.Sources)>>s&1 == 0 || !w.reach(t, s) || !w.accept(s, n.epoch, k, true) {
+	pull, ok := e.Pull(worldID(t), p, w.rebalanceQuorums(e))
+	name := w.completionID(e, p, pull.Origin)
+	if !ok || n.complete[k]>>name&1 != 0 || setOf(pull.Sources)>>s&1 == 0 || !w.canReach(t, s) || !w.accept(s, n.epoch, k, true) {
 		return
 	}
-	if e.Changed(p, w.column(e)) > uint64(n.pulledAt[k]) && !(w.off.keepSources && n.pulledFor[k] == pull.Origin) {
-		n.pulled[k] = 0
+	if e.Changed(p, w.bucketGroup(e)) > uint64(n.streamEpoch[k]) && !(w.disabled.keepSources && n.streamOrigin[k] == pull.Origin) {
+		n.streamedFrom[k] = 0
 	}
-	n.pulledAt[k], n.pulledFor[k] = n.epoch, pull.Origin
-	n.pulled[k] |= 1 << s
-	if w.column(w.log[w.nodes[s].epoch]) == w.column(e) { // otherwise the source omits the bucket, which has left the group
+	n.streamEpoch[k], n.streamOrigin[k] = n.epoch, pull.Origin
+	n.streamedFrom[k] |= 1 << s
+	if w.bucketGroup(w.log[w.nodes[s].epoch]) == w.bucketGroup(e) { // otherwise the source omits the bucket, which has left the group
 		n.data[k] |= w.nodes[s].data[k]
 	}
 	switch {
-	case w.off.oneSource:
+	case w.disabled.oneSource:
 		pull.Need = 1
-	case w.off.forAcked:
-		pull.Need = clampQuorum(len(pull.Sources), len(pull.Sources)-needOf(w.q.W, w.replicas(e)[0])+1)
+	case w.disabled.writeQuorumSources:
+		pull.Need = clampQuorum(len(pull.Sources), len(pull.Sources)-resolveLevel(w.q.W, w.replicas(e)[0])+1)
 	}
-	if ones(n.pulled[k]) >= pull.Need {
+	if popCount(n.streamedFrom[k]) >= pull.Need {
 		n.complete[k] |= 1 << name
 	}
 }
 
-// decide begins, commits or aborts a rebalance.
-func (w *world) decide() {
+// advanceRebalance begins, commits or aborts a rebalance.
+func (w *world) advanceRebalance() {
 	last := w.log.last()
 	switch {
 	case len(w.log) == worldEpochs:
@@ -293,7 +295,7 @@ func (w *world) decide() {
 		w.log.begin(w.layout(last.Base), w.resizes(last)...)
 	case w.r.IntN(25) == 0:
 		w.log.end(false)
-	case len(last.MayCommit(w.rules(last), w.facts(last))) == 0:
+	case len(last.MayCommit(w.rebalanceQuorums(last), w.facts(last))) == 0:
 		w.log.end(true)
 		w.commits++
 	}
@@ -311,7 +313,7 @@ func (w *world) layout(l *Layout) *Layout {
 			return split
 		}
 	}
-	replicas := w.listed()
+	replicas := w.ownerListLen()
 	if w.sizes != nil {
 		return newLayout(w.version, l.members, partitions, replicas, w.rows(w.pool[w.r.IntN(len(w.pool))], partitions, replicas))
 	}
@@ -321,7 +323,7 @@ func (w *world) layout(l *Layout) *Layout {
 	return newLayout(w.version, l.members, partitions, replicas, w.rows(w.pool[w.r.IntN(len(w.pool))], partitions, replicas))
 }
 
-func ones(set uint) (n int) {
+func popCount(set uint) (n int) {
 	for ; set != 0; set &= set - 1 {
 		n++
 	}
@@ -350,7 +352,7 @@ func (w *world) run(steps int) {
 }
 
 func (w *world) step(kind int) {
-	i, k := w.r.IntN(worldNodes), w.register()
+	i, k := w.r.IntN(worldNodes), w.randomRegister()
 	switch kind {
 	case 0, 1:
 		w.start(kind == 1)
@@ -359,22 +361,22 @@ func (w *world) step(kind int) {
 			w.deliver(w.r.IntN(len(w.ops)), i)
 		}
 	case 3:
-		if i != w.cut {
+		if i != w.partitionedNode {
 			w.nodes[i].epoch += w.r.IntN(len(w.log) - w.nodes[i].epoch)
 		}
 	case 4:
 		s := w.r.IntN(worldNodes)
 		for k := range worldRegisters {
-			w.pull(i, s, k)
+			w.streamRegister(i, s, k)
 		}
 	case 5:
-		if w.decide(); len(w.log) > len(w.sets) {
-			w.note()
+		if w.advanceRebalance(); len(w.log) > len(w.sets) {
+			w.recordOwnerSets()
 			w.check()
 		}
 	case 6:
 		w.drop(i, k)
 	case 7:
-		w.cut = w.r.IntN(2 * worldNodes)
+		w.partitionedNode = w.r.IntN(2 * worldNodes)
 	}
 }

@@ -18,7 +18,7 @@ func TestReadMany(t *testing.T) {
 	r := rand.New(rand.NewPCG(1, 2))
 	var merges []MergeRequest
 	for i := range 300 {
-		m := MergeRequest{Key: key(fmt.Sprint("p", i/3), fmt.Sprint(i%3)), State: s.foreign(t, fmt.Sprint(i))}
+		m := MergeRequest{Key: key(fmt.Sprint("p", i/3), fmt.Sprint(i%3)), State: s.remoteState(t, fmt.Sprint(i))}
 		merges = append(merges, m)
 		if r.IntN(3) == 0 {
 			s.merge(t, m)

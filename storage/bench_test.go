@@ -14,8 +14,8 @@ import (
 	"github.com/starling-db/starling/causal"
 )
 
-// onDisk opens a store on the real file system.
-func onDisk(b *testing.B) *testStore {
+// openBenchStore opens a store on the real file system.
+func openBenchStore(b *testing.B) *testStore {
 	dir := b.TempDir()
 	return open(b, vfs.Default, func(o *Options) {
 		o.Dir, o.MemTableBytes, o.CacheBytes, o.Rand = dir, 0, 0, nil
@@ -26,7 +26,7 @@ func onDisk(b *testing.B) *testStore {
 func BenchmarkPut(b *testing.B) {
 	for _, sync := range []bool{true, false} {
 		b.Run(fmt.Sprintf("sync=%t", sync), func(b *testing.B) {
-			s := onDisk(b)
+			s := openBenchStore(b)
 			value := make([]byte, 512)
 			var n atomic.Uint64
 			b.ReportAllocs()
@@ -52,8 +52,8 @@ func BenchmarkPut(b *testing.B) {
 func BenchmarkMerge(b *testing.B) {
 	for _, size := range []int{1, 32} {
 		b.Run(fmt.Sprintf("batch=%d", size), func(b *testing.B) {
-			s := onDisk(b)
-			state := s.foreign(b, string(make([]byte, 512)))
+			s := openBenchStore(b)
+			state := s.remoteState(b, string(make([]byte, 512)))
 			var n atomic.Uint64
 			b.ReportAllocs()
 			b.SetParallelism(32)
@@ -77,10 +77,10 @@ func BenchmarkMerge(b *testing.B) {
 }
 
 func BenchmarkGet(b *testing.B) {
-	s := onDisk(b)
+	s := openBenchStore(b)
 	const items = 10_000
 	for i := range items {
-		s.merge(b, MergeRequest{Key: key(strconv.Itoa(i), ""), State: s.foreign(b, string(make([]byte, 512)))})
+		s.merge(b, MergeRequest{Key: key(strconv.Itoa(i), ""), State: s.remoteState(b, string(make([]byte, 512)))})
 	}
 	must(b, s.engine.db.Flush())
 	for _, hit := range []bool{true, false} {
@@ -110,7 +110,7 @@ func BenchmarkColdKeys(b *testing.B) {
 	s := open(b, vfs.Default, func(o *Options) {
 		o.Dir, o.MemTableBytes, o.CacheBytes, o.Rand, o.ItemCacheBytes = dir, 32<<20, cache, nil, -1
 	})
-	state := s.foreign(b, string(make([]byte, 512)))
+	state := s.remoteState(b, string(make([]byte, 512)))
 	for i := 0; i < items; i += 1000 {
 		merges := make([]MergeRequest, 1000)
 		for j := range merges {

@@ -34,14 +34,14 @@ func blobFiles(t testing.TB, fs vfs.FS) (paths []string) {
 	return paths
 }
 
-// withBlob returns a file system with a closed store whose values are all in one blob file, and
+// newFSWithBlobFile returns a file system with a closed store whose values are all in one blob file, and
 // that file's path.
-func withBlob(t *testing.T, items int) (mem *vfs.MemFS, blob string) {
+func newFSWithBlobFile(t *testing.T, items int) (mem *vfs.MemFS, blob string) {
 	t.Helper()
 	mem = vfs.NewCrashableMem()
 	s := open(t, mem)
 	for i := range items {
-		s.merge(t, MergeRequest{Key: key(fmt.Sprint(i), ""), State: s.foreign(t, largeValue(i))})
+		s.merge(t, MergeRequest{Key: key(fmt.Sprint(i), ""), State: s.remoteState(t, largeValue(i))})
 	}
 	must(t, s.engine.db.Flush())
 	mustClose(t, s)
@@ -56,7 +56,7 @@ func withBlob(t *testing.T, items int) (mem *vfs.MemFS, blob string) {
 // on the first read of a lost value. All other values are correct.
 func TestDamagedBlob(t *testing.T) {
 	const items = 40
-	killed, blob := withBlob(t, items)
+	killed, blob := newFSWithBlobFile(t, items)
 	flip := func(at func(size int) int) func(b []byte) []byte {
 		return func(b []byte) []byte { b[at(len(b))] ^= 1; return b }
 	}
@@ -101,7 +101,7 @@ func TestDamagedBlob(t *testing.T) {
 	for damage, change := range damages {
 		for reader, read := range readers {
 			t.Run(damage+"/"+reader, func(t *testing.T) {
-				mem := keepAll(killed)
+				mem := cloneWithUnsynced(killed)
 				if change == nil {
 					must(t, mem.Remove(blob))
 				} else {
@@ -131,7 +131,7 @@ func TestSegmentWithDamagedBlob(t *testing.T) {
 	s := open(t, mem)
 	must(t, s.SegmentLog().Start(t.Context(), s.clock.Latest()))
 	s.nextSegment(t)
-	s.merge(t, MergeRequest{Key: key("k", ""), State: s.foreign(t, largeValue(0)), SenderProcessID: 9})
+	s.merge(t, MergeRequest{Key: key("k", ""), State: s.remoteState(t, largeValue(0)), SenderProcessID: 9})
 	segment := s.nextSegment(t)
 	must(t, s.engine.db.Flush())
 	blob, err := mem.OpenReadWrite(blobFiles(t, mem)[0], vfs.WriteCategoryUnspecified)

@@ -18,7 +18,7 @@ import (
 	"github.com/starling-db/starling/causal"
 )
 
-func cacheOf(n int64) func(*Options) { return func(o *Options) { o.ItemCacheBytes = n } }
+func withItemCache(n int64) func(*Options) { return func(o *Options) { o.ItemCacheBytes = n } }
 
 // checkCache verifies the cache's accounting, compares its entries with the database, and returns
 // the number of entries. No write may be in flight.
@@ -72,8 +72,8 @@ func (s *testStore) checkCache(t testing.TB) (shown int) {
 
 // Items that were read or written by any path are served from the cache, but only while they are
 // current.
-func TestCacheShowsWhatIsStored(t *testing.T) {
-	s := open(t, vfs.NewMem(), cacheOf(8<<20))
+func TestCacheMatchesDatabase(t *testing.T) {
+	s := open(t, vfs.NewMem(), withItemCache(8<<20))
 	k := key("p", "a")
 	s.put(t, k, s.write("one"))
 	before := s.engine.cache.hits.Load()
@@ -83,13 +83,13 @@ func TestCacheShowsWhatIsStored(t *testing.T) {
 	}
 	s.overwrite(t, k, "two")
 	wantValues(t, s.get(t, k), "two")
-	s.merge(t, MergeRequest{Key: k, State: s.foreign(t, "three"), FallbackFor: node(1), Sync: true})
+	s.merge(t, MergeRequest{Key: k, State: s.remoteState(t, "three"), FallbackFor: node(1), Sync: true})
 	wantValues(t, s.get(t, k), "two,three")
 	if d, _, _, err := s.StartGetDigest(k); err != nil || d != s.get(t, k).Digest() {
 		t.Errorf("digest %v, %v", d, err)
 	}
 	hints := s.hints(t, node(1))
-	if settled, err := s.SettleHint(context.Background(), hints[0], s.get(t, k).Digest(), true); err != nil ||
+	if settled, err := s.AckHint(context.Background(), hints[0], s.get(t, k).Digest(), true); err != nil ||
 		!settled {
 		t.Fatalf("settled %v: %v", settled, err)
 	}
@@ -104,7 +104,7 @@ func TestCacheShowsWhatIsStored(t *testing.T) {
 }
 
 func TestCacheOff(t *testing.T) {
-	s := open(t, vfs.NewMem(), cacheOf(-1))
+	s := open(t, vfs.NewMem(), withItemCache(-1))
 	s.put(t, key("p", "a"), s.write("one"))
 	wantValues(t, s.get(t, key("p", "a")), "one")
 	s.overwrite(t, key("p", "a"), "two")
@@ -118,7 +118,7 @@ func TestCacheOff(t *testing.T) {
 
 // A digest read caches only the digest, and a later full read still returns the item.
 func TestCacheOfDigests(t *testing.T) {
-	s := open(t, vfs.NewMem(), cacheOf(8<<20))
+	s := open(t, vfs.NewMem(), withItemCache(8<<20))
 	k := key("p", "a")
 	s.put(t, k, causal.Write{Value: make([]byte, 1000)})
 	stripe, dbKey := stripeIndex(k.Token), AppendKey(nil, k)
@@ -147,7 +147,7 @@ func TestCacheOfDigests(t *testing.T) {
 
 // The cache stays within its byte limit and does not admit oversized items.
 func TestCacheBound(t *testing.T) {
-	s := open(t, vfs.NewMem(), cacheOf(2<<20))
+	s := open(t, vfs.NewMem(), withItemCache(2<<20))
 	for i := range 4000 {
 		s.put(t, key(fmt.Sprint(i), ""), causal.Write{Value: make([]byte, i%1200)})
 		if i%500 == 0 {
@@ -167,10 +167,10 @@ func TestCacheBound(t *testing.T) {
 
 // A reader never sees a state older than an earlier write or read, even when writers, readers and
 // evictions contend for a few slots.
-func TestCacheUnderWriters(t *testing.T) {
+func TestCacheWithConcurrentWriters(t *testing.T) {
 	const items, rounds = 12, 400
 	// The items share a partition key and therefore a shard, which can hold only some of them.
-	s := open(t, vfs.NewMem(), cacheOf(stripeCount*4096))
+	s := open(t, vfs.NewMem(), withItemCache(stripeCount*4096))
 	var floor [items]atomic.Uint64
 	keys := make([]Key, items)
 	for i := range keys {
@@ -238,8 +238,8 @@ func TestCacheUnderWriters(t *testing.T) {
 }
 
 // A read that races with a write does not put the stale record into the cache.
-func TestCacheOvertakenReader(t *testing.T) {
-	s := open(t, vfs.NewMem(), cacheOf(8<<20))
+func TestCacheRejectsStaleFill(t *testing.T) {
+	s := open(t, vfs.NewMem(), withItemCache(8<<20))
 	k := key("p", "a")
 	s.put(t, k, s.write("old"))
 	stripe, dbKey := stripeIndex(k.Token), AppendKey(nil, k)
@@ -261,8 +261,8 @@ func TestCacheOvertakenReader(t *testing.T) {
 
 // A read does not populate the cache while a write has been started but not yet published to the
 // cache.
-func TestCacheReaderAmidWriter(t *testing.T) {
-	s := open(t, vfs.NewMem(), cacheOf(8<<20))
+func TestCacheNotFilledDuringWrite(t *testing.T) {
+	s := open(t, vfs.NewMem(), withItemCache(8<<20))
 	k := key("p", "a")
 	stripe, dbKey := stripeIndex(k.Token), AppendKey(nil, k)
 	shown := func() bool {
@@ -292,7 +292,7 @@ func TestCacheReaderAmidWriter(t *testing.T) {
 }
 
 // Eviction keeps recently used entries and removes unused ones.
-func TestCacheKeepsWhatIsUsed(t *testing.T) {
+func TestCacheKeepsRecentlyUsed(t *testing.T) {
 	c := newCache(stripeCount * 8 * (cacheEntryOverhead + 1))
 	for i := range 100 {
 		c.put(0, 0, newCacheEntry([]byte{byte(i)}, nil, causal.Digest{}))
@@ -388,7 +388,7 @@ func TestCacheCollision(t *testing.T) {
 // A crowded shard admits a small new item only on its second access, but a larger item immediately.
 func TestCacheAdmitsFewNewSmallItems(t *testing.T) {
 	const room = 4
-	s := open(t, vfs.NewMem(), cacheOf(stripeCount*room*minCapacityPerSmallEntry))
+	s := open(t, vfs.NewMem(), withItemCache(stripeCount*room*minCapacityPerSmallEntry))
 	want := func(k Key, cached bool) {
 		t.Helper()
 		if _, _, _, is := s.GetCached(k, false); is != cached {
@@ -401,26 +401,26 @@ func TestCacheAdmitsFewNewSmallItems(t *testing.T) {
 		want(k, i < room)
 	}
 	put, merged, large := key("p", fmt.Sprint(room)), key("p", "merged"), key("p", "large")
-	s.merge(t, MergeRequest{Key: merged, State: s.foreign(t, "sixteen bytes..."), Sync: true})
+	s.merge(t, MergeRequest{Key: merged, State: s.remoteState(t, "sixteen bytes..."), Sync: true})
 	want(merged, false)
 	s.put(t, large, causal.Write{Value: make([]byte, 200)})
 	want(large, true)
 	s.get(t, put)
 	want(put, true)
-	s.merge(t, MergeRequest{Key: merged, State: s.foreign(t, "again"), Sync: true})
+	s.merge(t, MergeRequest{Key: merged, State: s.remoteState(t, "again"), Sync: true})
 	want(merged, true)
 	s.checkCache(t)
 }
 
 // A background merge does not cache a new item, but keeps an already cached item up to date.
 func TestBackgroundMergeIsNotCached(t *testing.T) {
-	s := open(t, vfs.NewMem(), cacheOf(8<<20))
-	popular := MergeRequest{Key: key("p", "popular"), State: s.foreign(t, "one"), Sync: true}
+	s := open(t, vfs.NewMem(), withItemCache(8<<20))
+	popular := MergeRequest{Key: key("p", "popular"), State: s.remoteState(t, "one"), Sync: true}
 	s.merge(t, popular)
-	popular.State, popular.Background = s.foreign(t, "two"), true
+	popular.State, popular.Background = s.remoteState(t, "two"), true
 	merges := []MergeRequest{popular}
 	for i := range 2 * minItemsForIterator {
-		merges = append(merges, MergeRequest{Key: key("p", fmt.Sprint(i)), State: s.foreign(t, "moved"),
+		merges = append(merges, MergeRequest{Key: key("p", fmt.Sprint(i)), State: s.remoteState(t, "moved"),
 			Background: true,
 			Sync:       true})
 	}
@@ -441,12 +441,12 @@ func TestBackgroundMergeIsNotCached(t *testing.T) {
 }
 
 // Memtables do not reduce the block cache's capacity, so hot items are read from disk only once.
-func TestBlockCacheBesideMemtables(t *testing.T) {
-	s := open(t, vfs.NewMem(), cacheOf(-1), func(o *Options) { o.CacheBytes, o.MemTableBytes = 4<<20, 3<<20 })
+func TestMemtablesDoNotShrinkBlockCache(t *testing.T) {
+	s := open(t, vfs.NewMem(), withItemCache(-1), func(o *Options) { o.CacheBytes, o.MemTableBytes = 4<<20, 3<<20 })
 	const items, popular = 10_000, 200
 	for first := 0; first < items; first += 500 {
 		var merges []MergeRequest
-		state := s.foreign(t, string(make([]byte, 1500)))
+		state := s.remoteState(t, string(make([]byte, 1500)))
 		for i := range 500 {
 			merges = append(merges, MergeRequest{Key: key(fmt.Sprint(first+i), ""), State: state})
 		}

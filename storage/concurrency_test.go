@@ -17,12 +17,12 @@ import (
 	"github.com/starling-db/starling/causal"
 )
 
-// slowLog is an errorfs.Injector that blocks WAL fsyncs until it can receive from hold.
-type slowLog struct{ hold chan struct{} }
+// walSyncBlocker is an errorfs.Injector that blocks WAL fsyncs until it can receive from hold.
+type walSyncBlocker struct{ hold chan struct{} }
 
-func (f *slowLog) String() string { return "slow log" }
+func (f *walSyncBlocker) String() string { return "slow log" }
 
-func (f *slowLog) MaybeError(op errorfs.Op) error {
+func (f *walSyncBlocker) MaybeError(op errorfs.Op) error {
 	if strings.HasSuffix(op.Path, ".log") && (op.Kind == errorfs.OpFileSync || op.Kind == errorfs.OpFileSyncData) {
 		<-f.hold
 	}
@@ -31,7 +31,7 @@ func (f *slowLog) MaybeError(op errorfs.Op) error {
 
 // openWithBlockedWAL opens a store whose log doesn't sync until release is called.
 func openWithBlockedWAL(t *testing.T) (s *testStore, release func()) {
-	f := &slowLog{hold: make(chan struct{})}
+	f := &walSyncBlocker{hold: make(chan struct{})}
 	passed := make(chan struct{})
 	go func() { // let Open's own syncs pass
 		for {
@@ -50,7 +50,7 @@ func openWithBlockedWAL(t *testing.T) (s *testStore, release func()) {
 
 // A write is neither acknowledged nor visible until its fsync completes. It does not block other
 // writes, even to the same item, and waiters can give up through their context.
-func TestNothingIsShownBeforeItIsDurable(t *testing.T) {
+func TestWriteIsInvisibleUntilDurable(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s, release := openWithBlockedWAL(t)
 		ctx := context.Background()
@@ -160,7 +160,7 @@ func TestConcurrency(t *testing.T) {
 			t.Errorf("item %d lost %v", i, want)
 		}
 	}
-	s.checkLedger(t)
+	s.checkHintUsage(t)
 }
 
 // randomOp applies a random operation to k. If that creates a version, it returns the version's

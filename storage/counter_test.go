@@ -28,7 +28,7 @@ func TestCounterFollowsWatermarks(t *testing.T) {
 		}
 	}
 	wantWriters(false, 1)
-	threshold := s.later(t, time.Hour)
+	threshold := s.advanceClock(t, time.Hour)
 	wantWriters(false, 2)
 	s.setWatermarks(t, k, 0, threshold, true)
 	if _, err := write(false); !errors.Is(err, ErrCounterRebuilding) {
@@ -38,7 +38,7 @@ func TestCounterFollowsWatermarks(t *testing.T) {
 	wantWriters(true, 2) // the first writer is folded
 
 	counters := func(uint64) (int, causal.Policy) { return 3, causal.Counter }
-	for wantRemoved, threshold := range []causal.HLC{threshold, s.later(t, time.Hour)} {
+	for wantRemoved, threshold := range []causal.HLC{threshold, s.advanceClock(t, time.Hour)} {
 		s.setWatermarks(t, k, threshold, threshold, false)
 		if got, err := s.Purger().Purge(t.Context(), counters, noDelay); err != nil || got.RemovedItems != wantRemoved {
 			t.Errorf("purged %+v (%v), want %d removed items", got, err, wantRemoved)

@@ -64,11 +64,11 @@ func TestAcknowledgedIsDurable(t *testing.T) {
 			return func(t *testing.T, s *testStore) { wantValues(t, s.get(t, k), "x") }
 		},
 		"merge": func(t *testing.T, s *testStore) func(t *testing.T, s *testStore) {
-			s.merge(t, MergeRequest{Key: k, State: s.foreign(t, "x"), Sync: true})
+			s.merge(t, MergeRequest{Key: k, State: s.remoteState(t, "x"), Sync: true})
 			return func(t *testing.T, s *testStore) { wantValues(t, s.get(t, k), "x") }
 		},
 		"merge again, synced": func(t *testing.T, s *testStore) func(t *testing.T, s *testStore) {
-			state := s.foreign(t, "x")
+			state := s.remoteState(t, "x")
 			s.merge(t, MergeRequest{Key: k, State: state})
 			s.merge(t, MergeRequest{Key: k, State: state, Sync: true})
 			return func(t *testing.T, s *testStore) { wantValues(t, s.get(t, k), "x") }

@@ -27,8 +27,8 @@ func (s *testStore) quarantineCorrupt(t testing.TB) int {
 	return n
 }
 
-// wantDamaged checks that exactly the given items are quarantined.
-func (s *testStore) wantDamaged(t testing.TB, want ...Key) {
+// wantQuarantined checks that exactly the given items are quarantined.
+func (s *testStore) wantQuarantined(t testing.TB, want ...Key) {
 	t.Helper()
 	got, err := s.Quarantine().List(nil, 100)
 	must(t, err)
@@ -38,9 +38,9 @@ func (s *testStore) wantDamaged(t testing.TB, want ...Key) {
 	}
 }
 
-// wantNoVote checks that operations on k return a *CorruptRecordError, so that the item is reported
+// wantExcludedFromQuorum checks that operations on k return a *CorruptRecordError, so that the item is reported
 // as neither present nor absent.
-func (s *testStore) wantNoVote(t testing.TB, k Key) {
+func (s *testStore) wantCorruptRecordErrors(t testing.TB, k Key) {
 	t.Helper()
 	ctx := context.Background()
 	_, getErr := s.Get(ctx, k)
@@ -58,9 +58,9 @@ func (s *testStore) wantNoVote(t testing.TB, k Key) {
 	}
 }
 
-// wantCounted checks that a recount finds no incorrect leaves, no new corruption, and the given
+// wantCleanRecount checks that a recount finds no incorrect leaves, no new corruption, and the given
 // number of quarantined items.
-func (s *testStore) wantCounted(t testing.TB, damaged int) {
+func (s *testStore) wantCleanRecount(t testing.TB, damaged int) {
 	t.Helper()
 	found, err := s.MerkleTrees().Recount(context.Background(), LeafRange{All: true}, noDelay)
 	if err != nil || found.CorrectedLeaves != 0 || found.CorruptItems != 0 || found.QuarantinedItems != damaged {
@@ -68,9 +68,9 @@ func (s *testStore) wantCounted(t testing.TB, damaged int) {
 	}
 }
 
-// damaged returns a store with one quarantined item that shares its leaf with a healthy item. It
+// openWithQuarantinedItem returns a store with one quarantined item that shares its leaf with a healthy item. It
 // also returns the quarantined item's key and corrupt bytes.
-func damaged(t *testing.T, fs vfs.FS) (*testStore, Key, []byte) {
+func openWithQuarantinedItem(t *testing.T, fs vfs.FS) (*testStore, Key, []byte) {
 	t.Helper()
 	s := open(t, fs)
 	k := sameLeaf("p", 0)
@@ -95,12 +95,12 @@ func damaged(t *testing.T, fs vfs.FS) (*testStore, Key, []byte) {
 // repaired. This holds after a power loss at every step.
 func TestDamagedRecord(t *testing.T) {
 	fs := vfs.NewCrashableMem()
-	s, k, bad := damaged(t, fs)
+	s, k, bad := openWithQuarantinedItem(t, fs)
 	check := func(t *testing.T, s *testStore) {
 		t.Helper()
-		s.wantNoVote(t, k)
-		s.wantCounted(t, 1)
-		s.wantDamaged(t, k)
+		s.wantCorruptRecordErrors(t, k)
+		s.wantCleanRecount(t, 1)
+		s.wantQuarantined(t, k)
 		s.checkTrees(t)
 		items, _, _, err := s.MerkleTrees().LeafItems(context.Background(), []uint64{k.Bucket}, LeafOf(k.Token),
 			LeafOf(k.Token), nil, 10)
@@ -121,28 +121,28 @@ func TestDamagedRecord(t *testing.T) {
 	}
 	check(t, s)
 	afterCrash(t, fs, check)
-	theirs := s.foreign(t, "merged")
+	theirs := s.remoteState(t, "merged")
 	s.merge(t, MergeRequest{Key: k, State: theirs, Sync: true})
 	check(t, s)
 	afterCrash(t, fs, check)
 	if again, err := s.Quarantine().Isolate(context.Background(), AppendKey(nil, k)); err != nil || again {
 		t.Errorf("set aside again: %v, %v", again, err)
 	}
-	mended, err := s.Quarantine().Repair(context.Background(), RepairRequest{Key: k, State: s.foreign(t, "fetched")})
+	mended, err := s.Quarantine().Repair(context.Background(), RepairRequest{Key: k, State: s.remoteState(t, "fetched")})
 	if err != nil || !mended {
 		t.Fatalf("mended %v, %v", mended, err)
 	}
 	sound := func(t *testing.T, s *testStore) {
 		t.Helper()
 		wantValues(t, s.get(t, k), "merged,fetched")
-		s.wantDamaged(t)
+		s.wantQuarantined(t)
 		s.checkTrees(t)
-		s.wantCounted(t, 0)
+		s.wantCleanRecount(t, 0)
 	}
 	sound(t, s)
 	afterCrash(t, fs, sound)
 	if mended, err := s.Quarantine().Repair(context.Background(),
-		RepairRequest{Key: k, State: s.foreign(t, "late")}); err != nil || mended {
+		RepairRequest{Key: k, State: s.remoteState(t, "late")}); err != nil || mended {
 		t.Errorf("a sound item was mended: %v, %v", mended, err)
 	}
 	s.put(t, k, s.write("new"))
@@ -159,12 +159,12 @@ func TestRepairRequiresQuarantine(t *testing.T) {
 	must(t, s.FaultInjector().InjectCorruption(context.Background(), k))
 	var corrupt *CorruptRecordError
 	if _, err := s.Quarantine().Repair(context.Background(),
-		RepairRequest{Key: k, State: s.foreign(t, "y")}); !errors.As(err,
+		RepairRequest{Key: k, State: s.remoteState(t, "y")}); !errors.As(err,
 		&corrupt) {
 		t.Errorf("got %v", err)
 	}
 	if err := s.Merge(context.Background(), []MergeRequest{{Key: k,
-		State: s.foreign(t, "y")}})[0]; !errors.As(err, &corrupt) {
+		State: s.remoteState(t, "y")}})[0]; !errors.As(err, &corrupt) {
 		t.Errorf("got %v", err)
 	}
 	if n := s.quarantineCorrupt(t); n != 1 {
@@ -177,11 +177,11 @@ func TestRepairRemoves(t *testing.T) {
 	for name, m := range map[string]func(*testStore) RepairRequest{
 		"nobody has it": func(*testStore) RepairRequest { return RepairRequest{} },
 		"not an owner": func(s *testStore) RepairRequest {
-			return RepairRequest{State: s.foreign(t, "x"), DropIfHandedOff: true}
+			return RepairRequest{State: s.remoteState(t, "x"), DropIfHandedOff: true}
 		},
 	} {
 		t.Run(name, func(t *testing.T) {
-			s, k, _ := damaged(t, vfs.NewMem())
+			s, k, _ := openWithQuarantinedItem(t, vfs.NewMem())
 			mend := m(s)
 			mend.Key = k
 			if mended, err := s.Quarantine().Repair(context.Background(), mend); err != nil || !mended {
@@ -193,7 +193,7 @@ func TestRepairRemoves(t *testing.T) {
 			if value, err := s.engine.read(AppendKey(nil, k)); value != nil || err != nil {
 				t.Errorf("left: %x, %v", value, err)
 			}
-			s.wantDamaged(t)
+			s.wantQuarantined(t)
 			s.checkTrees(t)
 		})
 	}
@@ -201,7 +201,7 @@ func TestRepairRemoves(t *testing.T) {
 
 // Hints created after a record was quarantined can be handed off. Older hints stay pending until
 // the record is repaired.
-func TestDamagedHints(t *testing.T) {
+func TestHintsOfQuarantinedRecord(t *testing.T) {
 	ctx := context.Background()
 	s := open(t, vfs.NewMem())
 	k := key("a", "")
@@ -211,32 +211,32 @@ func TestDamagedHints(t *testing.T) {
 	if s.quarantineCorrupt(t); err == nil {
 		t.Fatal("the damage is not seen")
 	}
-	state := s.foreign(t, "merged")
+	state := s.remoteState(t, "merged")
 	s.merge(t, MergeRequest{Key: k, State: state, FallbackFor: node(2), Sync: true})
 	old, fresh := s.hints(t, node(1))[0], s.hints(t, node(2))[0]
 	var corrupt *CorruptRecordError
 	if _, _, err := s.HintStore().ItemState(ctx, old); !errors.As(err, &corrupt) {
 		t.Errorf("the hint of before: %v", err)
 	}
-	if ok, err := s.SettleHint(ctx, old, state.Digest(), true); ok || !errors.As(err, &corrupt) {
+	if ok, err := s.AckHint(ctx, old, state.Digest(), true); ok || !errors.As(err, &corrupt) {
 		t.Errorf("the hint of before is settled: %v, %v", ok, err)
 	}
 	got, owed, err := s.HintStore().ItemState(ctx, fresh)
 	if err != nil || !owed || got.Digest() != state.Digest() {
 		t.Fatalf("the hint of since: %v, %v, %v", got, owed, err)
 	}
-	if ok, err := s.SettleHint(ctx, fresh, state.Digest(), true); !ok || err != nil {
+	if ok, err := s.AckHint(ctx, fresh, state.Digest(), true); !ok || err != nil {
 		t.Errorf("the hint of since is not settled: %v", err)
 	}
-	s.wantNoVote(t, k)
-	s.wantDamaged(t, k)
+	s.wantCorruptRecordErrors(t, k)
+	s.wantQuarantined(t, k)
 	if ok, err := s.Quarantine().Repair(ctx, RepairRequest{Key: k, DropIfHandedOff: true}); err != nil || !ok {
 		t.Fatal(ok, err)
 	}
 	if _, owed, err := s.HintStore().ItemState(ctx, old); owed || err != nil {
 		t.Errorf("after it was mended: %v, %v", owed, err)
 	}
-	if ok, err := s.SettleHint(ctx, old, state.Digest(), true); !ok || err != nil {
+	if ok, err := s.AckHint(ctx, old, state.Digest(), true); !ok || err != nil {
 		t.Errorf("after it was mended: %v, %v", ok, err)
 	}
 	if stats := s.HintStore().Stats(); len(stats) != 0 {
@@ -266,19 +266,19 @@ func TestQuarantineRestoresFromCache(t *testing.T) {
 	s.engine.cache.endWrite(&batch{invalidatesWholeCache: true}, false)
 	wantValues(t, s.get(t, k), "x")
 	s.checkTrees(t)
-	s.wantCounted(t, 0)
-	s.wantDamaged(t)
+	s.wantCleanRecount(t, 0)
+	s.wantQuarantined(t)
 }
 
 // A record with an invalid item key is moved to the quarantine and leaves no item to repair.
 func TestQuarantineInvalidKey(t *testing.T) {
 	s := open(t, vfs.NewMem())
 	bad := append(AppendKey(nil, key("a", "")), 'x')
-	s.raw(t, bad, []byte("nonsense"))
+	s.setRaw(t, bad, []byte("nonsense"))
 	if damaged, err := s.Quarantine().Isolate(context.Background(), bad); err != nil || !damaged {
 		t.Fatal(damaged, err)
 	}
-	s.wantDamaged(t)
+	s.wantQuarantined(t)
 	if _, _, err := s.Range(context.Background(), RangeRequest{Bucket: 7}); err != nil {
 		t.Error(err)
 	}
@@ -334,12 +334,12 @@ func TestQuarantineIsBounded(t *testing.T) {
 	if got := names(); len(got) != 0 || s.Quarantine().Stats().QuarantineBytes != 0 {
 		t.Errorf("kept of a dropped bucket: %q", got)
 	}
-	s.wantDamaged(t)
+	s.wantQuarantined(t)
 }
 
 // The set of detected corrupt keys is bounded, and List resumes after the last key of the previous
 // page.
-func TestDamagedLists(t *testing.T) {
+func TestCorruptKeyLimitAndListPaging(t *testing.T) {
 	s := open(t, vfs.NewMem())
 	for i := range maxCorruptKeys + 10 {
 		s.engine.corruptKeys.add(fmt.Append(nil, i))
@@ -427,7 +427,7 @@ func TestScrubProgressDamaged(t *testing.T) {
 	if p, err := s.MerkleTrees().ScrubProgress(); err != nil || p != (ScrubProgress{}) {
 		t.Errorf("%+v, %v", p, err)
 	}
-	s.raw(t, metaKey(scrubMetaName), []byte("nonsense"))
+	s.setRaw(t, metaKey(scrubMetaName), []byte("nonsense"))
 	if p, err := s.MerkleTrees().ScrubProgress(); err != nil || p != (ScrubProgress{}) {
 		t.Errorf("%+v, %v", p, err)
 	}

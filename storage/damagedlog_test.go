@@ -31,9 +31,9 @@ func databaseFiles(t *testing.T, fs vfs.FS, kind byte) []string {
 	return names
 }
 
-// keepAll clones fs with all of its unsynced data, which simulates a process crash without a power
+// cloneWithUnsynced clones fs with all of its unsynced data, which simulates a process crash without a power
 // loss.
-func keepAll(fs *vfs.MemFS) *vfs.MemFS {
+func cloneWithUnsynced(fs *vfs.MemFS) *vfs.MemFS {
 	return fs.CrashClone(vfs.CrashCloneCfg{UnsyncedDataPercent: 100, RNG: rand.New(rand.NewPCG(1, 2))})
 }
 
@@ -84,10 +84,10 @@ func TestDamagedLog(t *testing.T) {
 		fs, letGo := blockFlushes(mem)
 		s := open(t, fs)
 		s.putMany(t, load.items, load.size)
-		killed := keepAll(mem)
+		killed := cloneWithUnsynced(mem)
 		letGo()
 		mustClose(t, s)
-		wantAll(t, keepAll(killed), load.items)
+		wantItemsAfterOpen(t, cloneWithUnsynced(killed), load.items)
 
 		logs, manifests := databaseFiles(t, killed, 'l'), databaseFiles(t, killed, 'm')
 		if len(logs) < load.logs {
@@ -95,13 +95,13 @@ func TestDamagedLog(t *testing.T) {
 		}
 		for _, file := range slices.Compact([]string{logs[0], logs[len(logs)-1], manifests[len(manifests)-1]}) {
 			t.Run(fmt.Sprintf("%d bytes/%s", load.size, path.Base(file)), func(t *testing.T) {
-				tryDamages(t, killed, file, load.items)
+				checkCorruptionDetected(t, killed, file, load.items)
 			})
 		}
 	}
 }
 
-func wantAll(t *testing.T, fs vfs.FS, items int) {
+func wantItemsAfterOpen(t *testing.T, fs vfs.FS, items int) {
 	t.Helper()
 	s := open(t, fs)
 	if found := s.countItems(t, items); found != items {
@@ -110,9 +110,9 @@ func wantAll(t *testing.T, fs vfs.FS, items int) {
 	mustClose(t, s)
 }
 
-// tryDamages corrupts file in several ways and at several offsets, each in a fresh clone of the
+// checkCorruptionDetected corrupts file in several ways and at several offsets, each in a fresh clone of the
 // file system, and checks that Open reports the corruption.
-func tryDamages(t *testing.T, killed *vfs.MemFS, file string, items int) {
+func checkCorruptionDetected(t *testing.T, killed *vfs.MemFS, file string, items int) {
 	for name, damage := range map[string]func(b []byte, at int) []byte{
 		"a changed byte": func(b []byte, at int) []byte { b[at] ^= 0x10; return b },
 		"a zeroed page":  func(b []byte, at int) []byte { clear(b[at&^4095 : min(at&^4095+4096, len(b))]); return b },
@@ -120,7 +120,7 @@ func tryDamages(t *testing.T, killed *vfs.MemFS, file string, items int) {
 	} {
 		const places = 8
 		for place := range places {
-			fs := keepAll(killed)
+			fs := cloneWithUnsynced(killed)
 			rewrite(t, fs, file, func(b []byte) []byte {
 				end := len(b)
 				for b[end-1] == 0 { // skip preallocated space
@@ -152,9 +152,9 @@ func TestDamagedManifest(t *testing.T) {
 		s.putMany(t, 10, 100)
 		must(t, s.engine.db.Flush())
 	}
-	killed := keepAll(mem)
+	killed := cloneWithUnsynced(mem)
 	manifests := databaseFiles(t, killed, 'm')
-	tryDamages(t, killed, manifests[len(manifests)-1], 10)
+	checkCorruptionDetected(t, killed, manifests[len(manifests)-1], 10)
 }
 
 // Open tolerates arbitrary bytes after the synced offset, because they can belong only to an
@@ -163,16 +163,16 @@ func TestTornWriteAfterSyncedOffset(t *testing.T) {
 	mem := vfs.NewCrashableMem()
 	s := open(t, mem)
 	s.putMany(t, 10, 100)
-	killed := keepAll(mem)
+	killed := cloneWithUnsynced(mem)
 	noted := s.engine.syncLog.files[len(s.engine.syncLog.files)-1]
 	for name, tail := range map[string][]byte{
 		"nothing": nil, "zeros": make([]byte, 5000), "noise": slices.Repeat([]byte{0xa5}, 300),
 		"half a record": {0x11, 0x22, 0x33, 0x44, 0x60, 0, 9, byte(noted.number), 0, 0, 0, 1, 2, 3},
 	} {
 		t.Run(name, func(t *testing.T) {
-			fs := keepAll(killed)
+			fs := cloneWithUnsynced(killed)
 			rewrite(t, fs, lastLog(t, fs), func(b []byte) []byte { return append(b[:noted.size:noted.size], tail...) })
-			wantAll(t, fs, 10)
+			wantItemsAfterOpen(t, fs, 10)
 		})
 	}
 }
@@ -191,7 +191,7 @@ func TestSyncLogAfterPowerLoss(t *testing.T) {
 			return mem.CrashClone(vfs.CrashCloneCfg{UnsyncedDataPercent: 25 * percent,
 				RNG: rand.New(rand.NewPCG(uint64(percent), 1))})
 		}
-		wantAll(t, cut(), 60)
+		wantItemsAfterOpen(t, cut(), 60)
 		fs := cut()
 		rewrite(t, fs, lastLog(t, fs), func(b []byte) []byte { b[100<<10] ^= 1; return b })
 		if s, err := tryOpen(fs); err == nil {
@@ -205,7 +205,7 @@ func TestMissingLog(t *testing.T) {
 	mem := vfs.NewCrashableMem()
 	s := open(t, mem)
 	s.putMany(t, 10, 100)
-	killed := keepAll(mem)
+	killed := cloneWithUnsynced(mem)
 	log := lastLog(t, killed)
 	must(t, killed.Remove(log))
 	var damaged *CorruptFileError
@@ -228,9 +228,9 @@ func TestDamagedSyncLog(t *testing.T) {
 		func(b []byte) []byte { return b[:len(b)-1] },
 		func([]byte) []byte { return nil },
 	} {
-		fs := keepAll(mem)
+		fs := cloneWithUnsynced(mem)
 		rewrite(t, fs, note, change)
-		wantAll(t, fs, 10)
+		wantItemsAfterOpen(t, fs, 10)
 		rewrite(t, fs, note, func(b []byte) []byte {
 			if files, err := decodeSyncLog(b); err != nil || len(files) == 0 {
 				t.Errorf("not written anew: %v, %v", files, err)
@@ -267,7 +267,7 @@ func TestSyncLogIsBounded(t *testing.T) {
 	}
 }
 
-func FuzzDecodeReached(f *testing.F) {
+func FuzzDecodeSyncLog(f *testing.F) {
 	f.Add([]byte{})
 	f.Add(appendSyncLog(nil, nil))
 	f.Add(appendSyncLog(nil, []appendOnlyFile{{kind: 'm', number: 1, size: 70, crc: 5},

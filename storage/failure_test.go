@@ -18,14 +18,14 @@ import (
 
 // faults is an errorfs.Injector that fails the selected operations while it is enabled.
 type faults struct {
-	on     atomic.Bool
-	choose func(op errorfs.Op) bool
+	on         atomic.Bool
+	shouldFail func(op errorfs.Op) bool
 }
 
 func (f *faults) String() string { return "faults" }
 
 func (f *faults) MaybeError(op errorfs.Op) error {
-	if f.on.Load() && f.choose(op) {
+	if f.on.Load() && f.shouldFail(op) {
 		return errorfs.ErrInjected
 	}
 	return nil
@@ -35,7 +35,7 @@ func (f *faults) MaybeError(op errorfs.Op) error {
 // and Close returns. Previously acknowledged writes survive a restart on a healthy disk.
 func TestFailedFsync(t *testing.T) {
 	mem := vfs.NewCrashableMem()
-	f := &faults{choose: func(op errorfs.Op) bool {
+	f := &faults{shouldFail: func(op errorfs.Op) bool {
 		return strings.HasSuffix(op.Path, ".log") &&
 			(op.Kind == errorfs.OpFileSync || op.Kind == errorfs.OpFileSyncData)
 	}}
@@ -93,7 +93,7 @@ func faultRun(t *testing.T, nth int64, once bool) bool {
 	t.Helper()
 	mem := vfs.NewCrashableMem()
 	var count atomic.Int64
-	f := &faults{choose: func(op errorfs.Op) bool {
+	f := &faults{shouldFail: func(op errorfs.Op) bool {
 		switch op.Kind {
 		case errorfs.OpFileRead, errorfs.OpFileReadAt, errorfs.OpStat, errorfs.OpFileStat, errorfs.OpList,
 			errorfs.OpOpen, errorfs.OpGetDiskUsage, errorfs.OpFileClose, errorfs.OpFilePreallocate, errorfs.OpLock:
@@ -136,7 +136,7 @@ func loadUntilFailure(t *testing.T, s *testStore) map[string]bool {
 			for i := range 12 {
 				k := key(fmt.Sprint(w), fmt.Sprint(i))
 				err := s.Merge(context.Background(),
-					[]MergeRequest{{Key: k, State: s.foreign(t, value), Sync: true}})[0]
+					[]MergeRequest{{Key: k, State: s.remoteState(t, value), Sync: true}})[0]
 				if err == nil {
 					mu.Lock()
 					acknowledged[string(AppendKey(nil, k))] = true
@@ -156,9 +156,9 @@ func loadUntilFailure(t *testing.T, s *testStore) map[string]bool {
 
 // Pebble stalls writers until a flush succeeds. If flushes keep failing, neither the writers nor
 // Close may block forever.
-func TestFailedFlushLetsWritersGo(t *testing.T) {
+func TestFailedFlushUnblocksWriters(t *testing.T) {
 	mem := vfs.NewMem()
-	f := &faults{choose: func(op errorfs.Op) bool {
+	f := &faults{shouldFail: func(op errorfs.Op) bool {
 		return isSSTableOrBlob(op.Path) &&
 			op.Kind.ReadOrWrite() == errorfs.OpIsWrite
 	}}
@@ -168,7 +168,7 @@ func TestFailedFlushLetsWritersGo(t *testing.T) {
 	var wg sync.WaitGroup
 	for i := range 40 {
 		wg.Go(func() {
-			m := MergeRequest{Key: key(fmt.Sprint(i), ""), State: s.foreign(t, value), Sync: true}
+			m := MergeRequest{Key: key(fmt.Sprint(i), ""), State: s.remoteState(t, value), Sync: true}
 			if err := s.Merge(context.Background(), []MergeRequest{m})[0]; err != nil && !errors.Is(err, ErrFailed) {
 				t.Errorf("got %v", err)
 			}
@@ -189,7 +189,7 @@ func TestFailedBlobFile(t *testing.T) {
 			errorfs.OpFileSyncData, errorfs.OpFileSyncTo},
 	} {
 		mem := vfs.NewCrashableMem()
-		f := &faults{choose: func(op errorfs.Op) bool { return isBlob(op.Path) && slices.Contains(kinds, op.Kind) }}
+		f := &faults{shouldFail: func(op errorfs.Op) bool { return isBlob(op.Path) && slices.Contains(kinds, op.Kind) }}
 		s := open(t, errorfs.Wrap(mem, f))
 		s.put(t, key("a", ""), s.write(largeValue(1)))
 		f.on.Store(true)
@@ -205,7 +205,7 @@ func TestFailedBlobFile(t *testing.T) {
 func TestFaultsDuringOpen(t *testing.T) {
 	for nth := int64(1); ; nth++ {
 		var count atomic.Int64
-		f := &faults{choose: func(op errorfs.Op) bool {
+		f := &faults{shouldFail: func(op errorfs.Op) bool {
 			return op.Kind.ReadOrWrite() == errorfs.OpIsWrite && op.Kind != errorfs.OpFileClose &&
 				op.Kind != errorfs.OpFilePreallocate && op.Kind != errorfs.OpRemove && count.Add(1) == nth
 		}}
@@ -282,7 +282,7 @@ func TestDiskFailsInOpen(t *testing.T) {
 	}
 	for nth := range 60 {
 		var count atomic.Int64
-		f := &faults{choose: func(op errorfs.Op) bool {
+		f := &faults{shouldFail: func(op errorfs.Op) bool {
 			switch op.Kind.ReadOrWrite() {
 			case errorfs.OpIsWrite:
 				return count.Add(1) > int64(nth)

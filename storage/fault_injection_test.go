@@ -10,20 +10,20 @@ import (
 )
 
 // An injected leaf error survives a restart, and a recount corrects it.
-func TestMiscount(t *testing.T) {
+func TestInjectLeafError(t *testing.T) {
 	fs := vfs.NewCrashableMem()
 	s := open(t, fs)
 	k := key("p", "")
 	s.put(t, k, s.write("a"))
 	ctx := context.Background()
-	right := s.storedLeaves()
+	right := s.inMemoryLeaves()
 	by := itemContribution([]byte("nobody's"), causal.Digest{1})
 	must(t, s.FaultInjector().InjectLeafError(ctx, k.Bucket, LeafOf(k.Token), by))
 	must(t, s.FaultInjector().InjectLeafError(ctx, k.Bucket, LeafOf(k.Token)+1, by))
 	mustClose(t, s)
 	s = open(t, fs)
 	defer mustClose(t, s)
-	if got := s.storedLeaves()[leafIDForItem(AppendKey(nil, k))]; got != right[leafIDForItem(AppendKey(nil,
+	if got := s.inMemoryLeaves()[leafIDForItem(AppendKey(nil, k))]; got != right[leafIDForItem(AppendKey(nil,
 		k))].plus(by) {
 		t.Errorf("the leaf is %+v", got)
 	}
@@ -35,7 +35,7 @@ func TestMiscount(t *testing.T) {
 }
 
 // InjectCorruptionIf corrupts an item only if it has the expected digest.
-func TestDamageIf(t *testing.T) {
+func TestInjectCorruptionIf(t *testing.T) {
 	s := open(t, vfs.NewMem())
 	defer mustClose(t, s)
 	k := key("p", "")

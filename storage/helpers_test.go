@@ -150,8 +150,8 @@ func (s *testStore) merge(t testing.TB, m MergeRequest) {
 	}
 }
 
-// foreign returns a state as another node would write it: a single version with a new actor.
-func (s *testStore) foreign(t testing.TB, value string) causal.State {
+// remoteState returns a state as another node would write it: a single version with a new actor.
+func (s *testStore) remoteState(t testing.TB, value string) causal.State {
 	t.Helper()
 	h, err := s.clock.Now()
 	if err != nil {
@@ -179,9 +179,9 @@ func wantValues(t testing.TB, s causal.State, want string) {
 
 func node(b byte) NodeID { return NodeID{0: b, 15: b} }
 
-// raw writes a key and value directly to the engine, bypassing the store's encoding and
+// setRaw writes a key and value directly to the engine, bypassing the store's encoding and
 // bookkeeping.
-func (s *testStore) raw(t testing.TB, key, value []byte) {
+func (s *testStore) setRaw(t testing.TB, key, value []byte) {
 	t.Helper()
 	b := s.engine.newBatch()
 	b.invalidatesWholeCache = true
@@ -197,8 +197,8 @@ func (s *testStore) raw(t testing.TB, key, value []byte) {
 	}
 }
 
-// SettleHint acknowledges the delivery of a single hint.
-func (s *testStore) SettleHint(ctx context.Context, h Hint, sent causal.Digest, drop bool) (settled bool, err error) {
+// AckHint acknowledges the delivery of a single hint.
+func (s *testStore) AckHint(ctx context.Context, h Hint, sent causal.Digest, drop bool) (settled bool, err error) {
 	done, errs := s.HintStore().Ack(ctx, []HintAck{{Hint: h, SentDigest: sent, DropIfHandedOff: drop}})
 	return done[0], errs[0]
 }

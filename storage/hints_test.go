@@ -24,7 +24,7 @@ func (s *testStore) hints(t testing.TB, target NodeID) []Hint {
 
 func (s *testStore) mustAck(t testing.TB, h Hint, sent causal.Digest, drop bool) bool {
 	t.Helper()
-	settled, err := s.SettleHint(context.Background(), h, sent, drop)
+	settled, err := s.AckHint(context.Background(), h, sent, drop)
 	if err != nil {
 		t.Fatalf("settle: %v", err)
 	}
@@ -111,7 +111,7 @@ func TestPutStoresHintsBeyondBudget(t *testing.T) {
 	if hints := s.hints(t, node(1)); len(hints) != 1 {
 		t.Fatalf("got %+v", hints)
 	}
-	s.checkLedger(t)
+	s.checkHintUsage(t)
 }
 
 func TestHintsOldestFirstInPages(t *testing.T) {
@@ -152,7 +152,7 @@ func TestHintBudget(t *testing.T) {
 	ctx := context.Background()
 	value := string(make([]byte, 1000))
 	merge := func(k string, target NodeID) error {
-		return s.Merge(ctx, []MergeRequest{{Key: key(k, ""), State: s.foreign(t, value), FallbackFor: target}})[0]
+		return s.Merge(ctx, []MergeRequest{{Key: key(k, ""), State: s.remoteState(t, value), FallbackFor: target}})[0]
 	}
 	must(t, merge("1", node(1)))
 	must(t, merge("2", node(1)))
@@ -185,11 +185,11 @@ func TestHintBudget(t *testing.T) {
 		t.Fatal("not settled")
 	}
 	must(t, merge("3", node(1)))
-	s.checkLedger(t)
+	s.checkHintUsage(t)
 }
 
-// checkLedger compares the in-memory hint usage with the hints in the database.
-func (s *testStore) checkLedger(t testing.TB) {
+// checkHintUsage compares the in-memory hint usage with the hints in the database.
+func (s *testStore) checkHintUsage(t testing.TB) {
 	t.Helper()
 	total := int64(0)
 	for _, stat := range s.HintStore().Stats() {
@@ -217,7 +217,7 @@ func (s *testStore) checkLedger(t testing.TB) {
 
 // This test applies random hint operations and restarts. The hint usage must match the stored
 // hints, and every hint must be listed in its item's record.
-func TestLedgerOracle(t *testing.T) {
+func TestHintUsageOracle(t *testing.T) {
 	fs := vfs.NewMem()
 	s := open(t, fs)
 	r := rand.New(rand.NewPCG(9, 10))
@@ -230,7 +230,7 @@ func TestLedgerOracle(t *testing.T) {
 		case 2:
 			s.overwrite(t, k, "short")
 		case 3:
-			s.merge(t, MergeRequest{Key: k, State: s.foreign(t, "merged"), FallbackFor: target, Sync: r.IntN(2) == 0})
+			s.merge(t, MergeRequest{Key: k, State: s.remoteState(t, "merged"), FallbackFor: target, Sync: r.IntN(2) == 0})
 		case 4:
 			must(t, s.HintStore().Add(ctx, k, target, 1))
 		case 5, 6:
@@ -244,10 +244,10 @@ func TestLedgerOracle(t *testing.T) {
 			}
 		}
 		if i%50 == 0 {
-			s.checkLedger(t)
+			s.checkHintUsage(t)
 		}
 	}
-	s.checkLedger(t)
+	s.checkHintUsage(t)
 }
 
 // ackSome acknowledges the target's hints in one batch, some of them with a mismatched digest.
@@ -293,7 +293,7 @@ func TestDropBucket(t *testing.T) {
 	if stats := s.HintStore().Stats(); len(stats) != 1 || stats[0].Items != 10 {
 		t.Errorf("got %+v", stats)
 	}
-	s.checkLedger(t)
+	s.checkHintUsage(t)
 }
 
 // DropBucket deletes all of a bucket's hints, even if that takes several batches.
@@ -326,9 +326,9 @@ func TestCorruptHint(t *testing.T) {
 		s.put(t, key(fmt.Sprint(i), ""), s.write("x"), node(1))
 	}
 	h := s.hints(t, node(1))[1]
-	s.raw(t, appendHintKey(nil, h.Target, h.CreatedAt, h.Key), []byte("damaged"))
+	s.setRaw(t, appendHintKey(nil, h.Target, h.CreatedAt, h.Key), []byte("damaged"))
 	nothing := appendHintKey(nil, node(1), 1, key("nothing", ""))
-	s.raw(t, nothing, []byte("damaged too, and of no record"))
+	s.setRaw(t, nothing, []byte("damaged too, and of no record"))
 	hints, err := s.HintStore().List(node(1), nil, 10)
 	var corrupt *CorruptRecordError
 	if len(hints) != 2 || !errors.As(err, &corrupt) || corrupt.What != "hint" {
@@ -339,14 +339,14 @@ func TestCorruptHint(t *testing.T) {
 	if hints := s.hints(t, node(1)); len(hints) != 3 || !reflect.DeepEqual(hints[1], h) {
 		t.Fatalf("got %+v", hints)
 	}
-	s.checkLedger(t)
+	s.checkHintUsage(t)
 	// An orphaned hint is deleted when it is acknowledged.
-	s.raw(t, nothing, appendHintValue(nil, nothing, kindFallbackCopy, 1, 500))
+	s.setRaw(t, nothing, appendHintValue(nil, nothing, kindFallbackCopy, 1, 500))
 	s.items.hintUsage.apply(hintUsageDelta{target: node(1), numHints: 1, bytes: 500})
 	if !s.mustAck(t, s.hints(t, node(1))[0], causal.Digest{}, true) || len(s.hints(t, node(1))) != 3 {
 		t.Error("not swept")
 	}
-	s.checkLedger(t)
+	s.checkHintUsage(t)
 }
 
 func TestTooManyTargets(t *testing.T) {

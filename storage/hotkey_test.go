@@ -10,8 +10,8 @@ import (
 	"github.com/starling-db/starling/causal"
 )
 
-// heat overwrites an item until it has evicted all earlier request ids.
-func (s *testStore) heat(t *testing.T, k Key) {
+// evictRequestIDs overwrites an item until it has evicted all earlier request ids.
+func (s *testStore) evictRequestIDs(t *testing.T, k Key) {
 	for range 200 {
 		s.time.advance(time.Millisecond)
 		s.overwrite(t, k, "hot")
@@ -23,7 +23,7 @@ func TestEvictedRequestID(t *testing.T) {
 	s := open(t, fs)
 	applied, overtaken, other := s.write("applied"), s.write("overtaken"), s.write("other")
 	s.put(t, k, applied)
-	s.heat(t, k)
+	s.evictRequestIDs(t, k)
 	if _, known := s.get(t, k).FindRequest(applied.RequestID); known {
 		t.Fatal("the item has not evicted the first request id")
 	}
@@ -49,7 +49,7 @@ func TestEvictedRequestID(t *testing.T) {
 			t.Errorf("%s: the item has changed", when)
 		}
 	}
-	s.merge(t, MergeRequest{Key: k, State: s.foreign(t, "foreign")})
+	s.merge(t, MergeRequest{Key: k, State: s.remoteState(t, "foreign")})
 	wantEvicted(s, other, "after a write of another coordinator")
 
 	now := s.time.ms.Load()
@@ -69,7 +69,7 @@ func TestEvictedRequestID(t *testing.T) {
 
 func TestRequestLogIsBounded(t *testing.T) {
 	s, k := open(t, vfs.NewMem()), key("hot", "")
-	s.heat(t, k)
+	s.evictRequestIDs(t, k)
 	state := s.get(t, k)
 	v := state.Versions[0]
 	first := causal.Write{RequestID: v.Past.Replaced()[0]}
@@ -80,7 +80,7 @@ func TestRequestLogIsBounded(t *testing.T) {
 	if n := len(s.requests.queue); n != maxLoggedRequests {
 		t.Errorf("the log has %d entries, want %d", n, maxLoggedRequests)
 	}
-	s.heat(t, k)
+	s.evictRequestIDs(t, k)
 	if got := s.requests.lookup(s.get(t, k), v.Dot.Actor, &first); got != causal.RequestEvicted {
 		t.Errorf("a request that left the log is recalled as %v, want Forgotten", got)
 	}

@@ -62,8 +62,8 @@ func FuzzDecodeIdentity(f *testing.F) {
 	})
 }
 
-// edit changes the identity file of a closed store.
-func edit(t *testing.T, fs vfs.FS, change func(string) string) {
+// editIdentityFile changes the identity file of a closed store.
+func editIdentityFile(t *testing.T, fs vfs.FS, change func(string) string) {
 	t.Helper()
 	const path = "/data/node/" + identityFile
 	f, err := fs.Open(path)
@@ -87,7 +87,7 @@ func edit(t *testing.T, fs vfs.FS, change func(string) string) {
 func TestOpenRefusesNewerFormat(t *testing.T) {
 	fs := vfs.NewMem()
 	mustClose(t, open(t, fs))
-	edit(t, fs, func(s string) string { return strings.Replace(s, "format: 1", "format: 5", 1) })
+	editIdentityFile(t, fs, func(s string) string { return strings.Replace(s, "format: 1", "format: 5", 1) })
 	_, err := tryOpen(fs)
 	var format *UnsupportedFormatError
 	if !errors.As(err, &format) {
@@ -95,11 +95,11 @@ func TestOpenRefusesNewerFormat(t *testing.T) {
 	}
 }
 
-func TestOpenRefusesWhatDoesNotBelongTogether(t *testing.T) {
+func TestOpenRejectsInconsistentDirectory(t *testing.T) {
 	other := vfs.NewMem()
 	mustClose(t, open(t, other))
 	for name, damage := range map[string]func(t *testing.T, fs vfs.FS){
-		"edited":           func(t *testing.T, fs vfs.FS) { edit(t, fs, func(s string) string { return s + "\n" }) },
+		"edited":           func(t *testing.T, fs vfs.FS) { editIdentityFile(t, fs, func(s string) string { return s + "\n" }) },
 		"identity missing": func(t *testing.T, fs vfs.FS) { must(t, fs.Remove("/data/node/"+identityFile)) },
 		"database missing": func(t *testing.T, fs vfs.FS) { must(t, fs.RemoveAll("/data/node/"+databaseDir)) },
 		"another's database": func(t *testing.T, fs vfs.FS) {

@@ -74,7 +74,7 @@ func TestCrashDuringIndexBuild(t *testing.T) {
 	s.putBatch(t, s.newPuts("k", indexStepItems, `"old"`))
 	merges := bulkMerges(t, s)
 	for i, m := range merges {
-		merges[i].State = s.foreign(t, strconv.Quote(values(m.State)))
+		merges[i].State = s.remoteState(t, strconv.Quote(values(m.State)))
 	}
 	s.addIndex(t)
 	r.setRNG(rand.New(rand.NewPCG(1, 3)))

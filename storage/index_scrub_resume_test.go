@@ -55,11 +55,11 @@ func TestIndexScrubResumesAfterRestart(t *testing.T) {
 
 func TestIndexScrubCountsOnlyAppliedRepairs(t *testing.T) {
 	fs, k := vfs.NewMem(), key("a", "")
-	s := openOnDisk(t, fs)
+	s := openWithDiskReserve(t, fs)
 	ix := addScrubbedIndex(t, s, IndexID{7, 1})
 	s.overwrite(t, k, "1")
 	must(t, s.engine.db.Delete(ix.entryKeysFor(AppendKey(nil, k), s.get(t, k))[0], nil))
-	s.raw(t, ix.entryKeysFor(AppendKey(nil, k), s.foreign(t, "2"))[0], []byte("stale"))
+	s.setRaw(t, ix.entryKeysFor(AppendKey(nil, k), s.remoteState(t, "2"))[0], []byte("stale"))
 	setFree(fs, testReserve-1)
 	s.engine.space.tick()
 	wantFull(t, s.Indexes().Scrub(t.Context(), noThrottle))

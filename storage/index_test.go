@@ -51,7 +51,7 @@ func TestIndexEqualsRecordsAfterCrashAndScrub(t *testing.T) {
 	check(t, s)
 	ix, k := s.Indexes().find(id), key("0", "")
 	must(t, s.engine.db.Delete(ix.entryKeysFor(AppendKey(nil, k), s.get(t, k))[0], nil))
-	s.raw(t, ix.entryKeysFor(AppendKey(nil, k), s.foreign(t, "[-1]"))[0], []byte("stale"))
+	s.setRaw(t, ix.entryKeysFor(AppendKey(nil, k), s.remoteState(t, "[-1]"))[0], []byte("stale"))
 	must(t, s.Indexes().Scrub(t.Context(), noThrottle))
 	check(t, s)
 }

@@ -26,7 +26,7 @@ func bulkMerges(t testing.TB, s *testStore) []MergeRequest {
 	var merges []MergeRequest
 	for i := range 160 {
 		merges = append(merges, MergeRequest{
-			Key: key(fmt.Sprint(i), ""), State: s.foreign(t,
+			Key: key(fmt.Sprint(i), ""), State: s.remoteState(t,
 				strings.Repeat(fmt.Sprint(i%10), 1000)), Group: 3, Background: i%2 == 0, Sync: true,
 		})
 	}
@@ -57,7 +57,7 @@ func (s *testStore) records(t testing.TB) map[string]string {
 }
 
 // A bulk merge has the same result as a regular merge, regardless of the existing data.
-func TestTablesMergeAlike(t *testing.T) {
+func TestIngestMatchesMerge(t *testing.T) {
 	ctx := context.Background()
 	theirs := open(t, vfs.NewMem())
 	for name, c := range map[string]struct {
@@ -150,7 +150,7 @@ func TestTablesMergeAlike(t *testing.T) {
 }
 
 // Ingested SSTables do not span buckets, so they do not overlap and Pebble need not compact them.
-func TestTablesDoNotOverlap(t *testing.T) {
+func TestIngestedTablesDoNotOverlap(t *testing.T) {
 	s := open(t, vfs.NewMem())
 	all := bulkMerges(t, s)
 	for _, part := range [][]MergeRequest{all[:80], all[80:]} {
@@ -158,7 +158,7 @@ func TestTablesDoNotOverlap(t *testing.T) {
 		for bucket := range uint64(3) {
 			for _, m := range part {
 				m.Key.Bucket = bucket
-				m.State = s.foreign(t, strings.Repeat("v", 2000))
+				m.State = s.remoteState(t, strings.Repeat("v", 2000))
 				merges = append(merges, m)
 			}
 		}
@@ -173,7 +173,7 @@ func TestTablesDoNotOverlap(t *testing.T) {
 }
 
 // Ingestion and concurrent puts to the same items do not lose each other's versions.
-func TestTablesBesideWrites(t *testing.T) {
+func TestIngestWithConcurrentWrites(t *testing.T) {
 	s := open(t, vfs.NewMem())
 	merges := bulkMerges(t, s)
 	var writers sync.WaitGroup
@@ -207,7 +207,7 @@ func TestTablesBesideWrites(t *testing.T) {
 }
 
 // The commit of a bulk merge also makes items durable that were already present but unsynced.
-func TestTablesSyncWhatWasThere(t *testing.T) {
+func TestIngestSyncsExistingItems(t *testing.T) {
 	fs := vfs.NewCrashableMem()
 	s := open(t, fs)
 	merges := bulkMerges(t, s)
@@ -226,7 +226,7 @@ func TestTablesSyncWhatWasThere(t *testing.T) {
 
 // This test simulates a power loss before every disk operation. A bulk merge is atomic, and
 // survives if it was acknowledged or if a later mark survives. Leaves are correct after a recount.
-func TestCrashBesideTables(t *testing.T) {
+func TestCrashDuringIngest(t *testing.T) {
 	for _, percent := range []int{0, 50} {
 		mem := vfs.NewCrashableMem()
 		rng := rand.New(rand.NewPCG(uint64(percent), 3))
@@ -256,7 +256,7 @@ func TestCrashBesideTables(t *testing.T) {
 		// SSTables survive.
 		before := merges[0].Key
 		before.Token, before.Partition = before.Token^1, []byte("before")
-		must(t, errors.Join(s.Merge(context.Background(), []MergeRequest{{Key: before, State: s.foreign(t, "x")}})...))
+		must(t, errors.Join(s.Merge(context.Background(), []MergeRequest{{Key: before, State: s.remoteState(t, "x")}})...))
 		tell(func() { on = true })
 		if !s.mergeMany(t, merges) {
 			t.Fatal("no tables were made")
@@ -297,12 +297,12 @@ func TestCrashBesideTables(t *testing.T) {
 }
 
 // Open deletes SSTables that a crash left behind before they were ingested.
-func TestLeftTables(t *testing.T) {
+func TestOpenRemovesLeftoverIngestFiles(t *testing.T) {
 	fs := vfs.NewMem()
 	s := open(t, fs)
 	merges := bulkMerges(t, s)
 	s.mergeMany(t, merges)
-	s.wantCounted(t, 0) // the recount marks the new store's leaves as verified
+	s.wantCleanRecount(t, 0) // the recount marks the new store's leaves as verified
 	mustClose(t, s)
 	left, err := fs.Create("/data/node/db/"+ingestFilePrefix+"1.sst", vfs.WriteCategoryUnspecified)
 	must(t, errors.Join(err, left.Close()))
@@ -320,12 +320,12 @@ func TestLeftTables(t *testing.T) {
 // This test fails each disk operation in turn, once or permanently. The merge and the store fail
 // unless the operation was not needed. The store closes, and after a restart it has all of the
 // items or none.
-func TestTablesOnFailingDisk(t *testing.T) {
+func TestIngestOnFailingDisk(t *testing.T) {
 	failed := 0
 	for nth := int64(1); ; nth++ {
 		mem := vfs.NewCrashableMem()
 		var count atomic.Int64
-		f := &faults{choose: func(op errorfs.Op) bool {
+		f := &faults{shouldFail: func(op errorfs.Op) bool {
 			if op.Kind.ReadOrWrite() != errorfs.OpIsWrite || op.Kind == errorfs.OpFileClose ||
 				op.Kind == errorfs.OpFilePreallocate {
 				return false

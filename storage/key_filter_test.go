@@ -55,14 +55,14 @@ func TestKeyFilterScansExistingKeys(t *testing.T) {
 }
 
 func TestKeyFilterIncludesEveryKindOfWrite(t *testing.T) {
-	s := openLinear(t, vfs.NewMem())
+	s := openLinearizable(t, vfs.NewMem())
 	s.mergeBatch(t, s.newPuts("batched merge", minItemsForIterator, "v"))
 	if !s.isKeyScanComplete() {
 		t.Fatal("a batched merge did not build the filter")
 	}
 	s.putBatch(t, s.newPuts("batched put", minItemsForIterator, "v"))
 	s.put(t, key("put", ""), s.write("v"))
-	s.merge(t, MergeRequest{Key: key("merge", ""), State: s.foreign(t, "v")})
+	s.merge(t, MergeRequest{Key: key("merge", ""), State: s.remoteState(t, "v")})
 	if !s.accept(t, key("vote", ""), ballot(1, 1), "v") {
 		t.Fatal("the proposal was rejected")
 	}
@@ -81,7 +81,7 @@ func TestKeyFilterWithConcurrentWriters(t *testing.T) {
 		s.putBatch(t, s.newPuts(fmt.Sprint("old", i, "-"), MaxBatchPuts, "v"))
 	}
 	mustClose(t, s)
-	s = open(t, fs, cacheOf(-1))
+	s = open(t, fs, withItemCache(-1))
 	var wg sync.WaitGroup
 	for writer := range 8 {
 		size := []int{1, minItemsForIterator}[writer%2]

@@ -11,7 +11,7 @@ import (
 )
 
 func TestLockIndex(t *testing.T) {
-	s := openLinear(t, vfs.NewMem())
+	s := openLinearizable(t, vfs.NewMem())
 	want := func(want ...string) {
 		t.Helper()
 		var got []string
@@ -42,7 +42,7 @@ func TestLockIndex(t *testing.T) {
 // A read of a locked item may have to unlock it, so a full disk must not prevent that.
 func TestUnlockUsesDiskReserve(t *testing.T) {
 	mem, k, b := vfs.NewMem(), key("p", ""), ballot(1, 1)
-	s := openOnDisk(t, mem)
+	s := openWithDiskReserve(t, mem)
 	locked := causal.AcquireLock(proposed(b, "v"), causal.Dot{HLC: causal.HLC(b.Number)}, &causal.Lock{})
 	s.vote(t, k, register.Message[causal.State]{Kind: register.Accept, Ballot: b, Value: locked})
 	setFree(mem, testReserve-1)

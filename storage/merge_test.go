@@ -16,10 +16,10 @@ func TestMergeBatch(t *testing.T) {
 	s := open(t, vfs.NewMem())
 	var merges []MergeRequest
 	for i := range 100 {
-		merges = append(merges, MergeRequest{Key: key(fmt.Sprint(i%40), ""), State: s.foreign(t, fmt.Sprint(i)),
+		merges = append(merges, MergeRequest{Key: key(fmt.Sprint(i%40), ""), State: s.remoteState(t, fmt.Sprint(i)),
 			Sync: i%3 == 0})
 	}
-	merges = append(merges, MergeRequest{State: s.foreign(t, "no key")})
+	merges = append(merges, MergeRequest{State: s.remoteState(t, "no key")})
 	errs := s.Merge(context.Background(), merges)
 	for i, err := range errs[:100] {
 		if err != nil {
@@ -39,7 +39,7 @@ func TestMergeBatch(t *testing.T) {
 
 func TestMergeIsIdempotent(t *testing.T) {
 	s := open(t, vfs.NewMem())
-	k, state := key("a", ""), s.foreign(t, "x")
+	k, state := key("a", ""), s.remoteState(t, "x")
 	s.merge(t, MergeRequest{Key: k, State: state, Sync: true})
 	written := s.engine.db.Metrics().WAL.BytesIn
 	s.merge(t, MergeRequest{Key: k, State: state, Sync: true})
@@ -96,9 +96,9 @@ func TestDigest(t *testing.T) {
 	}
 }
 
-// TestThen checks that each OnDone callback runs once, whether it is registered before or after the
+// TestCommitOnDone checks that each OnDone callback runs once, whether it is registered before or after the
 // commit completes.
-func TestThen(t *testing.T) {
+func TestCommitOnDone(t *testing.T) {
 	s := open(t, vfs.NewMem())
 	for range 100 {
 		_, c, err := s.Put(context.Background(), PutRequest{Key: key("k", ""), Write: s.write("x"), Sync: true})
@@ -133,7 +133,7 @@ func TestCorruptRecord(t *testing.T) {
 	bad, good := key("bad", ""), key("good", "")
 	s.put(t, bad, s.write("x"))
 	s.put(t, good, s.write("y"))
-	s.raw(t, AppendKey(nil, bad), []byte{recordFormat, 1, 2, 3, 4, 5})
+	s.setRaw(t, AppendKey(nil, bad), []byte{recordFormat, 1, 2, 3, 4, 5})
 	check := func(what string, err error) {
 		t.Helper()
 		var corrupt *CorruptRecordError
@@ -148,8 +148,8 @@ func TestCorruptRecord(t *testing.T) {
 	check("digest", err)
 	_, _, err = s.Put(ctx, PutRequest{Key: bad, Write: s.write("z")})
 	check("put", err)
-	errs := s.Merge(ctx, []MergeRequest{{Key: bad, State: s.foreign(t, "f")},
-		{Key: good, State: s.foreign(t, "f"), Sync: true}})
+	errs := s.Merge(ctx, []MergeRequest{{Key: bad, State: s.remoteState(t, "f")},
+		{Key: good, State: s.remoteState(t, "f"), Sync: true}})
 	check("merge", errs[0])
 	if errs[1] != nil {
 		t.Error(errs[1])
@@ -160,7 +160,7 @@ func TestCorruptRecord(t *testing.T) {
 	check("owe", s.HintStore().Add(ctx, bad, node(1), 1))
 	_, _, err = s.HintStore().ItemState(ctx, Hint{Key: bad})
 	check("hint", err)
-	_, err = s.SettleHint(ctx, Hint{Key: bad}, causal.Digest{}, false)
+	_, err = s.AckHint(ctx, Hint{Key: bad}, causal.Digest{}, false)
 	check("settle", err)
 	if s.Err() != nil {
 		t.Error("one corrupt record failed the store")
@@ -168,11 +168,11 @@ func TestCorruptRecord(t *testing.T) {
 }
 
 func TestMergeReportsOnlyVersion(t *testing.T) {
-	s, quarantined, _ := damaged(t, vfs.NewMem())
-	a, b := s.foreign(t, "a"), s.foreign(t, "b")
+	s, quarantined, _ := openWithQuarantinedItem(t, vfs.NewMem())
+	a, b := s.remoteState(t, "a"), s.remoteState(t, "b")
 	w := s.write("replaces a")
 	w.Context = a.Context()
-	successor, _ := causal.Mint(causal.Siblings, a, 1000, s.later(t, time.Millisecond), w)
+	successor, _ := causal.Mint(causal.Siblings, a, 1000, s.advanceClock(t, time.Millisecond), w)
 	both := causal.Merge(causal.Siblings, a, b)
 	for name, c := range map[string]struct {
 		policy           causal.Policy

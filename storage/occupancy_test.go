@@ -5,13 +5,13 @@ import (
 	"testing"
 )
 
-func (t *leafIndex) holds(bucket uint64, first, last int) bool {
+func (t *leafIndex) hasOccupiedLeaf(bucket uint64, first, last int) bool {
 	return t.occupancy.anyOccupied(bucket, first, last,
 		func(leaf int) bool { return t.get(leafID{bucket, uint16(leaf)}) != (Leaf{}) })
 }
 
 // The occupancy index agrees with a scan of every leaf in the range.
-func TestHolds(t *testing.T) {
+func TestLeafOccupancy(t *testing.T) {
 	rng := rand.New(rand.NewPCG(1, 2))
 	trees, there := newLeafIndex(), make(map[leafID]bool)
 	found := 0
@@ -38,7 +38,7 @@ func TestHolds(t *testing.T) {
 		for leaf := first; leaf <= last; leaf++ {
 			want = want || there[leafID{k.bucket, uint16(leaf)}]
 		}
-		if got := trees.holds(k.bucket, first, last); got != want {
+		if got := trees.hasOccupiedLeaf(k.bucket, first, last); got != want {
 			t.Fatalf("step %d, bucket %d, leaves %d to %d: %v, want %v", step, k.bucket, first, last, got, want)
 		}
 		if want {
@@ -51,14 +51,14 @@ func TestHolds(t *testing.T) {
 }
 
 // Only 16 of 256 partitions have items, as on a node of a large cluster.
-func BenchmarkHolds(b *testing.B) {
+func BenchmarkLeafOccupancy(b *testing.B) {
 	trees := newLeafIndex()
 	for leaf := range 16 {
 		trees.set(leafID{1, uint16(leaf * 256)}, Leaf{Items: 1})
 	}
 	for b.Loop() {
 		for first := 0; first < LeafCount; first += 256 {
-			trees.holds(1, first, first+255)
+			trees.hasOccupiedLeaf(1, first, first+255)
 		}
 	}
 }

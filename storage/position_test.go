@@ -61,7 +61,7 @@ func TestPositionDetectsRollback(t *testing.T) {
 
 // After a disk rollback is detected, AdvanceTo moves the position past the one that peers recorded.
 // Neither a later call with a lower value nor an immediate crash undoes that.
-func TestAdvance(t *testing.T) {
+func TestLogPositionAdvanceTo(t *testing.T) {
 	fs := vfs.NewCrashableMem()
 	s := open(t, fs)
 	s.overwrite(t, key("a", ""), "x")
@@ -85,7 +85,7 @@ func TestAdvance(t *testing.T) {
 }
 
 // A SetMetaNoSync write becomes durable with the next synced write.
-func TestSetMetaSoon(t *testing.T) {
+func TestSetMetaNoSync(t *testing.T) {
 	fs := vfs.NewCrashableMem()
 	s := open(t, fs)
 	must(t, s.SetMetaNoSync("a", []byte("1")))

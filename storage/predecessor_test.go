@@ -15,7 +15,7 @@ import (
 // openRecounted opens an uncached store whose Merkle leaves are verified.
 func openRecounted(t *testing.T) *testStore {
 	t.Helper()
-	s := open(t, vfs.NewMem(), cacheOf(-1))
+	s := open(t, vfs.NewMem(), withItemCache(-1))
 	_, err := s.MerkleTrees().Recount(t.Context(), LeafRange{All: true}, noDelay)
 	must(t, err)
 	return s
@@ -58,7 +58,7 @@ func TestPredecessorReplacesRead(t *testing.T) {
 			other := bucketKey(8, "corrupt", "")
 			c.put(t, other, c.write("v"))
 			must(t, c.FaultInjector().InjectCorruption(t.Context(), other))
-			c.wantNoVote(t, other)
+			c.wantCorruptRecordErrors(t, other)
 		}, true},
 		{"the coordinator has lost the item", causal.LastWriteWins, func(t *testing.T, c, _ *testStore) {
 			must(t, c.FaultInjector().InjectLoss(t.Context(), k, true))

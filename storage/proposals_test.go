@@ -11,8 +11,8 @@ import (
 
 // A log segment marks an item's last chosen proposal, keeps it alongside a later undecided one, and
 // omits a proposal that no owner stored.
-func TestSliceRecordsOutcomesOfProposals(t *testing.T) {
-	s := openLinear(t, vfs.NewMem())
+func TestSegmentRecordsProposalOutcomes(t *testing.T) {
+	s := openLinearizable(t, vfs.NewMem())
 	must(t, s.SegmentLog().Start(t.Context(), s.clock.Latest()))
 	s.nextSegment(t)
 	ballot := func(n uint64) causal.Ballot { return causal.Ballot{Number: uint64(s.clock.Peek()) + 2*n, Actor: 1} }

@@ -10,7 +10,7 @@ import (
 
 // A purge pass that scans a leaf after a write is staged but before it is applied misses the item,
 // so the leaf must remain scheduled.
-func TestWriteBesideAPurge(t *testing.T) {
+func TestWriteDuringPurge(t *testing.T) {
 	s := open(t, vfs.NewMem())
 	k := key("a", "")
 	it, err := s.items.load(k, s.engine.read)

@@ -97,7 +97,7 @@ func newPutBatchModel(t *testing.T, seed uint64, policy causal.Policy) *putBatch
 		s.put(t, key("0", "0"), s.write("quarantined"))
 		s.put(t, key("1", "0"), hinted, node(1))
 		must(t, s.FaultInjector().InjectCorruption(t.Context(), key("0", "0")))
-		s.wantNoVote(t, key("0", "0"))
+		s.wantCorruptRecordErrors(t, key("0", "0"))
 		s.quarantineCorrupt(t)
 	}
 	return m
@@ -208,7 +208,7 @@ func TestPutBatchMatchesSinglePuts(t *testing.T) {
 				}
 			}
 			m.store.checkCache(t)
-			m.store.checkLedger(t)
+			m.store.checkHintUsage(t)
 			for _, outcome := range []string{
 				"written", "retry", "*storage.ItemLimitError", "*storage.KeySizeError", "*storage.CorruptRecordError",
 			} {
@@ -253,7 +253,7 @@ func TestPutBatchSkipsDurableActors(t *testing.T) {
 	for i := range durableActorStartVectorLen + 1 {
 		w := s.write("old")
 		w.Context, w.KeepFullHistory = state.Context(), true
-		state, _ = causal.Mint(causal.Siblings, state, causal.Actor(1000+i), s.later(t, time.Millisecond), w)
+		state, _ = causal.Mint(causal.Siblings, state, causal.Actor(1000+i), s.advanceClock(t, time.Millisecond), w)
 	}
 	s.merge(t, MergeRequest{Key: puts[1].Key, State: state})
 	if results := s.putBatchAndCheckRecords(t, puts); countWritten(results) != 2 || results[1].Written {
@@ -263,7 +263,7 @@ func TestPutBatchSkipsDurableActors(t *testing.T) {
 
 func TestPutBatchOnFullDisk(t *testing.T) {
 	mem := vfs.NewMem()
-	s := openOnDisk(t, mem)
+	s := openWithDiskReserve(t, mem)
 	setFree(mem, testReserve/2)
 	s.engine.space.poll(0)
 	if n := countWritten(s.putBatchAndCheckRecords(t, s.newPuts("k", 20, "v"))); n != 0 {
@@ -325,7 +325,7 @@ func TestPutBatchAcrossSegmentBoundary(t *testing.T) {
 
 func TestBatchesFillOnlyFreeCacheCapacity(t *testing.T) {
 	const capacity = 16 << 20
-	s := open(t, vfs.NewMem(), cacheOf(capacity))
+	s := open(t, vfs.NewMem(), withItemCache(capacity))
 	isCached := func(p PutRequest) bool { _, _, _, ok := s.GetCached(p.Key, false); return ok }
 	for i := range 64 { // twice the capacity
 		puts := s.newPuts(fmt.Sprint(i, "-"), MaxBatchPuts, strings.Repeat("v", 1<<10))

@@ -81,7 +81,7 @@ func TestActor(t *testing.T) {
 	if err != nil || len(hints) != 1 {
 		t.Fatalf("got %v, %v", hints, err)
 	}
-	settled, err := s.SettleHint(context.Background(), hints[0], s.get(t, k).Digest(), true)
+	settled, err := s.AckHint(context.Background(), hints[0], s.get(t, k).Digest(), true)
 	if err != nil || !settled {
 		t.Fatalf("got %t, %v", settled, err)
 	}
@@ -179,8 +179,8 @@ func TestLimits(t *testing.T) {
 		t.Fatalf("got %v", err)
 	}
 	// The limit does not apply to merges, or to writes that shrink an oversized item.
-	s.merge(t, MergeRequest{Key: k, State: s.foreign(t, "y"), Sync: true})
-	s.merge(t, MergeRequest{Key: k, State: s.foreign(t, "z"), Sync: true})
+	s.merge(t, MergeRequest{Key: k, State: s.remoteState(t, "y"), Sync: true})
+	s.merge(t, MergeRequest{Key: k, State: s.remoteState(t, "z"), Sync: true})
 	w := s.write("four")
 	w.Context = causal.State{Versions: s.get(t, k).Versions[:2]}.Context()
 	if r := s.put(t, k, w); len(r.State.Versions) != 4 {

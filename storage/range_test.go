@@ -23,7 +23,7 @@ func TestRangeOracle(t *testing.T) {
 	oracle := map[string]string{} // by stored key
 	for i := range 600 {
 		k := edgeCaseKey(r)
-		state := s.foreign(t, fmt.Sprint(i))
+		state := s.remoteState(t, fmt.Sprint(i))
 		oracle[string(AppendKey(nil, k))] = values(mergedState(s, t, k, state))
 	}
 	for range 2000 {
@@ -86,7 +86,7 @@ func TestRangePages(t *testing.T) {
 	s := open(t, vfs.NewMem())
 	const n = 50
 	for i := range n {
-		s.merge(t, MergeRequest{Key: key("p", fmt.Sprintf("%03d", i)), State: s.foreign(t, "v")})
+		s.merge(t, MergeRequest{Key: key("p", fmt.Sprintf("%03d", i)), State: s.remoteState(t, "v")})
 	}
 	k := key("p", "")
 	start, end := QueryBounds(k.Token, k.Partition, nil, nil)
@@ -112,7 +112,7 @@ func TestRangePages(t *testing.T) {
 
 func TestRangeWithDamagedKey(t *testing.T) {
 	s := open(t, vfs.NewMem())
-	s.raw(t, append(bucketPrefix(itemPrefix, 7), "not a range key"...), []byte("x"))
+	s.setRaw(t, append(bucketPrefix(itemPrefix, 7), "not a range key"...), []byte("x"))
 	if items, _, err := s.Range(context.Background(), RangeRequest{Bucket: 7}); err == nil {
 		t.Fatalf("got %v", items)
 	}
@@ -128,7 +128,7 @@ func TestLargeRecords(t *testing.T) {
 	s := open(t, vfs.NewMem())
 	const most, size = 1000, 10_000
 	for name, bytes := range map[string]int{"a": 1, "b": size, "c": 1} {
-		s.merge(t, MergeRequest{Key: key("p", name), State: s.foreign(t, strings.Repeat("v", bytes))})
+		s.merge(t, MergeRequest{Key: key("p", name), State: s.remoteState(t, strings.Repeat("v", bytes))})
 	}
 	isLarge := func(what string, err error) {
 		t.Helper()

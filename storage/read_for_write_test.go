@@ -39,7 +39,7 @@ func TestNewKeysAreFiltered(t *testing.T) {
 	for i := range items {
 		k := key(strconv.Itoa(i), "new")
 		s.put(t, k, s.write("v"))
-		s.merge(t, MergeRequest{Key: key(strconv.Itoa(i), "merged"), State: s.foreign(t, "w")})
+		s.merge(t, MergeRequest{Key: key(strconv.Itoa(i), "merged"), State: s.remoteState(t, "w")})
 	}
 	if n := s.engine.db.Metrics().Filter.Hits - before; n < 2*items*9/10 {
 		t.Errorf("filters have spared %d reads of %d", n, 2*items)
@@ -55,7 +55,7 @@ func TestNewKeysAreFiltered(t *testing.T) {
 // If a write's lookup hits an unreadable SSTable, both the write and the store fail. The item must
 // not be mistaken for a new one.
 func TestUnreadableTableFailsWrites(t *testing.T) {
-	f := &faults{choose: func(op errorfs.Op) bool { return isSSTableOrBlob(op.Path) && op.Kind == errorfs.OpFileReadAt }}
+	f := &faults{shouldFail: func(op errorfs.Op) bool { return isSSTableOrBlob(op.Path) && op.Kind == errorfs.OpFileReadAt }}
 	s := open(t, errorfs.Wrap(vfs.NewMem(), f), func(o *Options) { o.ItemCacheBytes = -1 })
 	k := key("a", "")
 	s.put(t, k, s.write(strings.Repeat("v", 1000)))

@@ -15,9 +15,9 @@ import (
 	"github.com/cockroachdb/pebble/v2/vfs"
 )
 
-// TestWithoutKeys checks that RedactKeys removes a key from every place in a log record where one
+// TestRedactKeys checks that RedactKeys removes a key from every place in a log record where one
 // can occur, and preserves the rest.
-func TestWithoutKeys(t *testing.T) {
+func TestRedactKeys(t *testing.T) {
 	const key = "planted"
 	stored := AppendKey(nil, Key{Bucket: 1, Token: 255, Partition: []byte(key)})
 	ofPebble := pebbleError(t, []byte(key))

@@ -12,7 +12,7 @@ import (
 
 // Splitting partitions or undoing a split preserves or weakens each token's watermarks. The change
 // is atomic: a crash leaves either the old or the new partition count.
-func TestClaimsAtOtherNumbersOfPartitions(t *testing.T) {
+func TestRepartitionWatermarks(t *testing.T) {
 	claim := func(p, floor, purge int) Watermarks {
 		return Watermarks{Group: 3, Partition: p, LowWatermark: causal.HLC(floor), GCThreshold: causal.HLC(purge)}
 	}

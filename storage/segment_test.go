@@ -77,12 +77,12 @@ func TestSegmentContainsItsChanges(t *testing.T) {
 	s.overwrite(t, key("a", ""), "2")
 	s.overwrite(t, key("a", ""), "3")
 	s.overwrite(t, key("b", ""), "1")
-	received := s.foreign(t, "x")
+	received := s.remoteState(t, "x")
 	s.merge(t, MergeRequest{Key: key("c", ""), State: received, SenderProcessID: 9})
 	second := s.nextSegment(t)
 	s.overwrite(t, key("b", ""), "2")
 	s.put(t, key("both", ""), s.write("own"))
-	s.merge(t, MergeRequest{Key: key("both", ""), State: s.foreign(t, "theirs"), SenderProcessID: 9})
+	s.merge(t, MergeRequest{Key: key("both", ""), State: s.remoteState(t, "theirs"), SenderProcessID: 9})
 	third := s.nextSegment(t)
 	for range 2 { // first from the retained records, then from the snapshot
 		s.wantSegmentItems(t, first, map[string]string{"before": "1", "a": "1"})
@@ -203,9 +203,9 @@ func TestSegmentsAfterCrash(t *testing.T) {
 	}
 }
 
-// TestSnapshotsAreOneCut writes at full speed across segment boundaries. Each snapshot must contain
+// TestSnapshotsMatchSegmentBoundaries writes at full speed across segment boundaries. Each snapshot must contain
 // exactly the writes up to its boundary.
-func TestSnapshotsAreOneCut(t *testing.T) {
+func TestSnapshotsMatchSegmentBoundaries(t *testing.T) {
 	s := open(t, vfs.NewMem(), func(o *Options) { o.ItemCacheBytes = -1 })
 	must(t, s.SegmentLog().Start(t.Context(), s.clock.Latest()))
 	const writers, keys = 8, 4
@@ -266,12 +266,12 @@ func TestSnapshotsAreOneCut(t *testing.T) {
 	}
 }
 
-// BenchmarkPutInSlices compares puts with and without the segment log. Finished segments are read
+// BenchmarkPutWithSegmentLog compares puts with and without the segment log. Finished segments are read
 // back once per simulated second.
-func BenchmarkPutInSlices(b *testing.B) {
+func BenchmarkPutWithSegmentLog(b *testing.B) {
 	for _, kept := range []bool{false, true} {
 		b.Run(fmt.Sprintf("slices=%t", kept), func(b *testing.B) {
-			s := onDisk(b)
+			s := openBenchStore(b)
 			seconds := make(chan struct{}, 1000)
 			var reading sync.WaitGroup
 			if kept {
@@ -311,12 +311,12 @@ func BenchmarkPutInSlices(b *testing.B) {
 }
 
 // An old write that arrives just after a restart must not end the first segment within the downtime.
-func TestFirstSliceSpansTheDowntime(t *testing.T) {
+func TestFirstSegmentSpansDowntime(t *testing.T) {
 	s := open(t, vfs.NewMem())
 	s.overwrite(t, key("a", ""), "1")
 	must(t, s.SegmentLog().Start(t.Context(), s.clock.Latest()))
 	s.time.advance(time.Minute)
-	old := s.foreign(t, "x")
+	old := s.remoteState(t, "x")
 	s.time.advance(time.Minute)
 	must(t, s.clock.Observe(s.clock.Peek())) // the sender's HLC
 	s.merge(t, MergeRequest{Key: key("b", ""), State: old, SenderProcessID: 9})

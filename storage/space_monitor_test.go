@@ -21,13 +21,13 @@ func setFree(mem *vfs.MemFS, free uint64) {
 	mem.TestingSetDiskUsage(vfs.DiskUsage{AvailBytes: free, TotalBytes: total, UsedBytes: total - free})
 }
 
-func reserved(o *Options) { o.DiskReserve = testReserve }
+func withDiskReserve(o *Options) { o.DiskReserve = testReserve }
 
-// openOnDisk opens a store with a disk reserve on a simulated disk that has 1 GiB free.
-func openOnDisk(t *testing.T, mem *vfs.MemFS) *testStore {
+// openWithDiskReserve opens a store with a disk reserve on a simulated disk that has 1 GiB free.
+func openWithDiskReserve(t *testing.T, mem *vfs.MemFS) *testStore {
 	t.Helper()
 	setFree(mem, 1<<30)
-	return open(t, mem, reserved)
+	return open(t, mem, withDiskReserve)
 }
 
 func (s *testStore) tryPut(k Key, value string) error {
@@ -54,7 +54,7 @@ func wantFull(t *testing.T, err error) {
 func TestFullDisk(t *testing.T) {
 	ctx := context.Background()
 	mem := vfs.NewMem()
-	s := openOnDisk(t, mem)
+	s := openWithDiskReserve(t, mem)
 	s.engine.space.tick() // creates the ballast
 	a := key("a", "")
 	first := s.write("x")
@@ -67,7 +67,7 @@ func TestFullDisk(t *testing.T) {
 	s.engine.space.tick()
 	wantFull(t, s.tryPut(a, "y"))
 	wantFull(t, s.tryPut(key("new", ""), "y"))
-	news := MergeRequest{Key: key("b", ""), State: s.foreign(t, "z"), Sync: true}
+	news := MergeRequest{Key: key("b", ""), State: s.remoteState(t, "z"), Sync: true}
 	known := MergeRequest{Key: a, State: state, Sync: true}
 	errs := s.Merge(ctx, []MergeRequest{news, known})
 	wantFull(t, errs[0])
@@ -93,7 +93,7 @@ func TestFullDisk(t *testing.T) {
 	must(t, s.SetHLCBound(1<<60))
 	must(t, s.SetMeta("doc", []byte("text")))
 	must(t, s.HintStore().Add(ctx, a, node(7), 5))
-	settled, err := s.SettleHint(ctx, hints[0], state.Digest(), false)
+	settled, err := s.AckHint(ctx, hints[0], state.Digest(), false)
 	if err != nil || !settled {
 		t.Errorf("settled %t, %v", settled, err)
 	}
@@ -106,15 +106,15 @@ func TestFullDisk(t *testing.T) {
 	s.engine.space.tick()
 	must(t, s.tryPut(key("new", ""), "y"))
 	mustClose(t, s)
-	wantValues(t, open(t, mem, reserved).get(t, key("new", "")), "y")
+	wantValues(t, open(t, mem, withDiskReserve).get(t, key("new", "")), "y")
 }
 
 // When disk space is critical, records are no longer rewritten to update their hints, but can still
 // be deleted.
-func TestScarceDisk(t *testing.T) {
+func TestCriticalDiskSpace(t *testing.T) {
 	ctx := context.Background()
 	mem := vfs.NewMem()
-	s := openOnDisk(t, mem)
+	s := openWithDiskReserve(t, mem)
 	a, b := key("a", ""), key("b", "")
 	s.put(t, a, s.write("x"), node(9))
 	s.put(t, b, s.write("x"), node(9))
@@ -144,13 +144,13 @@ func TestScarceDisk(t *testing.T) {
 // that it has, the store polls again before rejecting writes.
 func TestWriterCannotOutrunSpacePoll(t *testing.T) {
 	mem := vfs.NewMem()
-	s := openOnDisk(t, mem)
+	s := openWithDiskReserve(t, mem)
 	s.engine.space.tick() // creates the ballast
 	const value = 1 << 20
 	setFree(mem, testReserve+10*value+value/2)
 	s.engine.space.poll(0)
 	write := func(i int) error {
-		m := MergeRequest{Key: key(fmt.Sprint(i), ""), State: s.foreign(t, strings.Repeat("v", value))}
+		m := MergeRequest{Key: key(fmt.Sprint(i), ""), State: s.remoteState(t, strings.Repeat("v", value))}
 		return s.Merge(context.Background(), []MergeRequest{m})[0]
 	}
 	for i := range 5 {
@@ -171,7 +171,7 @@ func TestWriterCannotOutrunSpacePoll(t *testing.T) {
 		t.Fatalf("%d values were taken between two looks", taken)
 	}
 	// If the disk has space, the count of written bytes alone rejects no write.
-	s2 := openOnDisk(t, vfs.NewMem())
+	s2 := openWithDiskReserve(t, vfs.NewMem())
 	for i := range 100 {
 		s2.engine.space.addWritten(100 << 20)
 		s2.put(t, key(fmt.Sprint(i), ""), s2.write("x"))
@@ -181,7 +181,7 @@ func TestWriterCannotOutrunSpacePoll(t *testing.T) {
 // Writes are allowed while the amount of free space is unknown.
 func TestUnknownSpace(t *testing.T) {
 	mem := vfs.NewMem()
-	s := open(t, mem, reserved)
+	s := open(t, mem, withDiskReserve)
 	s.put(t, key("a", ""), s.write("x"))
 	if got := s.Space(); got != (SpaceStats{}) {
 		t.Errorf("got %+v", got)
@@ -189,8 +189,8 @@ func TestUnknownSpace(t *testing.T) {
 	mustClose(t, s)
 
 	setFree(mem, 0)
-	f := &faults{choose: func(op errorfs.Op) bool { return op.Kind == errorfs.OpGetDiskUsage }}
-	s = open(t, errorfs.Wrap(mem, f), reserved)
+	f := &faults{shouldFail: func(op errorfs.Op) bool { return op.Kind == errorfs.OpGetDiskUsage }}
+	s = open(t, errorfs.Wrap(mem, f), withDiskReserve)
 	wantFull(t, s.tryPut(key("b", ""), "x"))
 	f.on.Store(true)
 	s.engine.space.tick()
@@ -201,25 +201,25 @@ func TestUnknownSpace(t *testing.T) {
 	must(t, s.Err())
 }
 
-// quota simulates a full disk. While it is enabled, file creations and writes fail with ENOSPC
+// fullDiskFS simulates a full disk. While it is enabled, file creations and writes fail with ENOSPC
 // until the ballast is deleted.
-type quota struct {
+type fullDiskFS struct {
 	vfs.FS
 	mem *vfs.MemFS
 	on  atomic.Bool
-	// after is the number of operations that succeed once the ballast is deleted.
-	after atomic.Int64
+	// opsAfterBallast is the number of operations that succeed once the ballast is deleted.
+	opsAfterBallast atomic.Int64
 }
 
-func newQuota(after int64) *quota {
-	q := &quota{mem: vfs.NewCrashableMem()}
+func newFullDiskFS(after int64) *fullDiskFS {
+	q := &fullDiskFS{mem: vfs.NewCrashableMem()}
 	setFree(q.mem, 1<<30)
-	q.after.Store(after)
+	q.opsAfterBallast.Store(after)
 	q.FS = errorfs.Wrap(q.mem, errorfs.InjectorFunc(func(op errorfs.Op) error {
 		if !q.on.Load() || op.Kind != errorfs.OpFileWrite && op.Kind != errorfs.OpCreate {
 			return nil
 		}
-		if q.keeps() || q.after.Add(-1) < 0 {
+		if q.hasBallast() || q.opsAfterBallast.Add(-1) < 0 {
 			return syscall.ENOSPC
 		}
 		return nil
@@ -227,7 +227,7 @@ func newQuota(after int64) *quota {
 	return q
 }
 
-func (q *quota) keeps() bool {
+func (q *fullDiskFS) hasBallast() bool {
 	_, err := q.mem.Stat("/data/node/" + ballastFile)
 	return err == nil
 }
@@ -235,17 +235,17 @@ func (q *quota) keeps() bool {
 // If another program fills the disk between two polls, the in-flight write deletes the ballast and
 // succeeds. The next write is rejected, and the store does not fail.
 func TestBallastSavesAWrite(t *testing.T) {
-	q := newQuota(1000)
-	s := open(t, q, reserved)
+	q := newFullDiskFS(1000)
+	s := open(t, q, withDiskReserve)
 	s.engine.space.tick()
-	if !q.keeps() {
+	if !q.hasBallast() {
 		t.Fatal("no ballast")
 	}
 	s.put(t, key("before", ""), s.write("x"))
 	q.on.Store(true)
 	setFree(q.mem, 0)
 	must(t, s.tryPut(key("during", ""), "x"))
-	if q.keeps() {
+	if q.hasBallast() {
 		t.Error("the ballast is there")
 	}
 	wantFull(t, s.tryPut(key("after", ""), "x"))
@@ -258,7 +258,7 @@ func TestBallastSavesAWrite(t *testing.T) {
 	setFree(q.mem, 1<<30)
 	s.engine.space.tick()
 	must(t, s.tryPut(key("after", ""), "x"))
-	if !q.keeps() {
+	if !q.hasBallast() {
 		t.Error("the ballast is not made again")
 	}
 	mustClose(t, s)
@@ -273,8 +273,8 @@ func TestBallastSavesAWrite(t *testing.T) {
 // error.
 func TestNoFreeSpace(t *testing.T) {
 	for _, after := range []int64{0, 3} {
-		q := newQuota(after)
-		s := open(t, q, reserved)
+		q := newFullDiskFS(after)
+		s := open(t, q, withDiskReserve)
 		s.engine.space.tick()
 		s.put(t, key("before", ""), s.write("x"))
 		q.on.Store(true)
@@ -297,31 +297,31 @@ func TestNoFreeSpace(t *testing.T) {
 
 // After a crash on a full disk, Open succeeds by deleting the ballast.
 func TestOpenOnFullDisk(t *testing.T) {
-	q := newQuota(1000)
-	s := open(t, q, reserved)
+	q := newFullDiskFS(1000)
+	s := open(t, q, withDiskReserve)
 	s.engine.space.tick()
 	s.put(t, key("a", ""), s.write(strings.Repeat("x", 100<<10)))
 	crashed := q.mem.CrashClone(vfs.CrashCloneCfg{})
 	mustClose(t, s)
 
-	full := newQuota(1000)
+	full := newFullDiskFS(1000)
 	full.mem = crashed
 	full.FS = errorfs.Wrap(crashed, errorfs.InjectorFunc(func(op errorfs.Op) error {
-		if (op.Kind == errorfs.OpFileWrite || op.Kind == errorfs.OpCreate) && full.keeps() {
+		if (op.Kind == errorfs.OpFileWrite || op.Kind == errorfs.OpCreate) && full.hasBallast() {
 			return syscall.ENOSPC
 		}
 		return nil
 	}))
 	setFree(crashed, 0)
-	if !full.keeps() {
+	if !full.hasBallast() {
 		t.Fatal("the ballast did not survive the crash")
 	}
-	s = open(t, full, reserved)
+	s = open(t, full, withDiskReserve)
 	wantFull(t, s.tryPut(key("b", ""), "x"))
 	if got := len(values(s.get(t, key("a", "")))); got != 100<<10 {
 		t.Errorf("%d bytes", got)
 	}
-	if full.keeps() {
+	if full.hasBallast() {
 		t.Error("opened without the ballast's room")
 	}
 	setFree(crashed, 1<<30)
@@ -357,9 +357,9 @@ func TestFailedRecoveryFlushIsNotDataLoss(t *testing.T) {
 
 // A ballast file from an earlier run is accepted, but is recreated once there is space, because it
 // may be a sparse copy.
-func TestBallastOfAnotherRun(t *testing.T) {
+func TestBallastFromPreviousRun(t *testing.T) {
 	mem := vfs.NewMem()
-	s := openOnDisk(t, mem)
+	s := openWithDiskReserve(t, mem)
 	s.engine.space.tick()
 	mustClose(t, s)
 	path := "/data/node/" + ballastFile
@@ -371,7 +371,7 @@ func TestBallastOfAnotherRun(t *testing.T) {
 		return info.Size()
 	}
 	setFree(mem, testReserve-1)
-	s = open(t, mem, reserved)
+	s = open(t, mem, withDiskReserve)
 	if s.engine.space.tick(); s.engine.space.ballast.missing() || size() > 0 {
 		t.Errorf("without room: spent %t, %d bytes", s.engine.space.ballast.missing(), size())
 	}
@@ -394,10 +394,10 @@ func (n noPreallocate) Create(name string, c vfs.DiskWriteCategory) (vfs.File, e
 }
 
 // If no ballast can be created, no space is reserved for one.
-func TestNoBallastWhereRoomCannotBeSetAside(t *testing.T) {
+func TestNoBallastWithoutPreallocation(t *testing.T) {
 	mem := vfs.NewMem()
 	setFree(mem, 1<<30)
-	s := open(t, noPreallocate{mem}, reserved)
+	s := open(t, noPreallocate{mem}, withDiskReserve)
 	s.engine.space.tick()
 	if s.engine.space.ballast.missing() || s.engine.space.ballast.exists.Load() {
 		t.Error("a ballast is kept or missed")
@@ -411,7 +411,7 @@ func TestNoBallastWhereRoomCannotBeSetAside(t *testing.T) {
 func TestCompactionsWaitForSpace(t *testing.T) {
 	for _, eased := range []bool{true, false} {
 		mem := vfs.NewMem()
-		s := openOnDisk(t, mem)
+		s := openWithDiskReserve(t, mem)
 		s.engine.space.tick()
 		s.put(t, key("a", ""), s.write("x"))
 		must(t, s.engine.db.Flush())
@@ -447,14 +447,14 @@ func TestRewritesWaitForSpace(t *testing.T) {
 	mem := vfs.NewMem()
 	writeAndOverwriteHalf(t, mem, items)
 	setFree(mem, testReserve/4-1)
-	s := open(t, mem, eager, reserved)
+	s := open(t, mem, withEagerBlobRewrites, withDiskReserve)
 	garbage := func() bool { m := s.engine.db.Metrics().BlobFiles; return m.ReferencedValueSize < m.ValueSize }
 	for range 3 {
 		s.engine.checkDiskSpace()
 		time.Sleep(compactionCheckInterval / 2)
 	}
 	wantFull(t, s.tryPut(key("new", ""), "x"))
-	s.wantHalf(t, items)
+	s.wantHalfOverwritten(t, items)
 	if !garbage() {
 		t.Fatal("a blob file was rewritten on a full disk")
 	}
@@ -462,17 +462,17 @@ func TestRewritesWaitForSpace(t *testing.T) {
 	s.engine.checkDiskSpace()
 	s.awaitRewrites(t)
 	must(t, s.tryPut(key("new", ""), "x"))
-	s.wantHalf(t, items)
+	s.wantHalfOverwritten(t, items)
 }
 
 // On a full disk, the store reclaims garbage that would not otherwise justify a rewrite.
-func TestGarbageGoesFirstOnAFullDisk(t *testing.T) {
+func TestFullDiskReclaimsGarbage(t *testing.T) {
 	const items = 40
 	mem := vfs.NewMem()
 	writeAndOverwriteHalf(t, mem, items)
 	setFree(mem, 1<<30)
-	s := open(t, mem, reserved, func(o *Options) {
-		eager(o)
+	s := open(t, mem, withDiskReserve, func(o *Options) {
+		withEagerBlobRewrites(o)
 		o.valueSeparation.TargetGarbageRatio = .9
 	})
 	for range 3 {
@@ -487,5 +487,5 @@ func TestGarbageGoesFirstOnAFullDisk(t *testing.T) {
 		s.engine.checkDiskSpace()
 		return s.engine.db.Metrics().Compact.BlobFileRewriteCount > 0
 	})
-	s.wantHalf(t, items)
+	s.wantHalfOverwritten(t, items)
 }

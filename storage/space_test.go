@@ -61,7 +61,7 @@ func TestSpaceLevels(t *testing.T) {
 
 // Deleting or recreating the ballast must not change whether the store accepts writes. Otherwise
 // the store would oscillate forever.
-func TestBallastDecidesNothing(t *testing.T) {
+func TestBallastDoesNotCauseOscillation(t *testing.T) {
 	r := spaceThresholds{reserve: 800, ballast: 500}
 	for free := uint64(0); free < 3000; free++ {
 		for _, now := range []spaceLevel{spaceOK, spaceFull, spaceCritical} {
@@ -83,7 +83,7 @@ func TestSaturatingSub(t *testing.T) {
 
 // A rewrite starts only above the critical threshold, which must leave space for the largest
 // possible output: a last-level file plus one value.
-func TestScarceDiskHoldsARewrite(t *testing.T) {
+func TestCriticalThresholdFitsRewrite(t *testing.T) {
 	const memTable, largest = 32 << 20, 16 << 20
 	po := pebbleOptions(Options{MemTableBytes: memTable}, newFailStopFS(nil, nil, nil, nil, &valueSeparation{}),
 		nil, nil)

@@ -142,7 +142,7 @@ func rewrite(t *testing.T, fs vfs.FS, name string, change func([]byte) []byte) {
 func TestDirectoryOfAFailedStart(t *testing.T) {
 	for _, above := range []string{"/", "/data"} {
 		mem := vfs.NewCrashableMem()
-		f := &faults{choose: func(op errorfs.Op) bool { return op.Kind == errorfs.OpFileSync && op.Path == above }}
+		f := &faults{shouldFail: func(op errorfs.Op) bool { return op.Kind == errorfs.OpFileSync && op.Path == above }}
 		f.on.Store(true)
 		if s, err := tryOpen(errorfs.Wrap(mem, f)); err == nil {
 			mustClose(t, s)

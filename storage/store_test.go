@@ -53,7 +53,7 @@ func TestOpenInAnotherProcess(t *testing.T) {
 	s.put(t, key("a", ""), s.write("1"))
 }
 
-func TestIdentityStays(t *testing.T) {
+func TestIdentitySurvivesRestart(t *testing.T) {
 	fs := vfs.NewMem()
 	named := func(o *Options) { o.Name = "one" }
 	s := open(t, fs, named)
@@ -120,7 +120,7 @@ func (s *testStore) allOpErrors(ctx context.Context) []error {
 	_, _, rng := s.Range(ctx, RangeRequest{Bucket: 7})
 	_, hints := s.HintStore().List(node(1), nil, 10)
 	_, _, state := s.HintStore().ItemState(ctx, Hint{Key: k})
-	_, settle := s.SettleHint(ctx, Hint{Key: k}, [16]byte{}, false)
+	_, settle := s.AckHint(ctx, Hint{Key: k}, [16]byte{}, false)
 	_, meta := s.Meta("a")
 	_, aside := s.Quarantine().Isolate(ctx, AppendKey(nil, k))
 	_, mend := s.Quarantine().Repair(ctx, RepairRequest{Key: k})
@@ -189,7 +189,7 @@ func TestMeta(t *testing.T) {
 	if b, err := s.Meta("gone"); b != nil || err != nil {
 		t.Fatalf("got %v, %v", b, err)
 	}
-	s.raw(t, metaKey("doc"), []byte("damaged"))
+	s.setRaw(t, metaKey("doc"), []byte("damaged"))
 	var corrupt *CorruptRecordError
 	if _, err := s.Meta("doc"); !errors.As(err, &corrupt) {
 		t.Fatalf("got %v", err)

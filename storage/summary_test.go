@@ -66,7 +66,7 @@ func TestSummaryReplacesReadOfOldValue(t *testing.T) {
 		},
 	} {
 		t.Run(name, func(t *testing.T) {
-			s := open(t, vfs.NewMem(), cacheOf(-1))
+			s := open(t, vfs.NewMem(), withItemCache(-1))
 			old := s.put(t, k, s.write(summarizedValue("old"))).State
 			must(t, s.FaultInjector().InjectCorruption(t.Context(), k))
 			s.wantDigest(t, k, old)
@@ -147,7 +147,7 @@ func TestSummariesDoNotChangeResults(t *testing.T) {
 	for seed := range uint64(4) {
 		var both [2]*summaryWorkload
 		for i, change := range []func(*Options){func(*Options) {}, withoutSummaries} {
-			s := open(t, vfs.NewMem(), cacheOf(-1), change, func(o *Options) {
+			s := open(t, vfs.NewMem(), withItemCache(-1), change, func(o *Options) {
 				o.Rand, o.MaxStateBytes = seeded(seed), 4*defaultMinSummarizedBytes
 			})
 			both[i] = &summaryWorkload{
@@ -193,7 +193,7 @@ func TestSummariesAreDeletedAfterADowngrade(t *testing.T) {
 	fs, k := vfs.NewMem(), key("a", "")
 	s := open(t, fs)
 	s.put(t, k, s.write(summarizedValue("old")))
-	newer := record{state: s.foreign(t, summarizedValue("new"))}
+	newer := record{state: s.remoteState(t, summarizedValue("new"))}
 	mustClose(t, s)
 
 	db, err := pebble.Open("/data/node/"+databaseDir, &pebble.Options{FS: fs, Logger: pebbleLogger{s.engine.health}})
@@ -217,22 +217,22 @@ func TestSummariesAreDeletedIfTheLimitChanges(t *testing.T) {
 }
 
 func TestCorruptSummaryIsIgnored(t *testing.T) {
-	s, k := open(t, vfs.NewMem(), cacheOf(-1)), key("a", "")
+	s, k := open(t, vfs.NewMem(), withItemCache(-1)), key("a", "")
 	state := s.put(t, k, s.write(summarizedValue("v"))).State
 	summary, err := s.engine.read(summaryKey(AppendKey(nil, k)))
 	must(t, err)
 	summary[len(summary)/2] ^= 1
-	s.raw(t, summaryKey(AppendKey(nil, k)), summary)
+	s.setRaw(t, summaryKey(AppendKey(nil, k)), summary)
 	s.wantDigest(t, k, state)
 	wantValues(t, s.overwrite(t, k, "new").State, "new")
 	s.checkTrees(t)
 }
 
 func TestIngestedItemsHaveSummaries(t *testing.T) {
-	s := open(t, vfs.NewMem(), cacheOf(-1))
+	s := open(t, vfs.NewMem(), withItemCache(-1))
 	merges := make([]MergeRequest, 2*minIngestBytes/defaultMinSummarizedBytes)
 	for i := range merges {
-		merges[i] = MergeRequest{Key: key(fmt.Sprint(i), ""), State: s.foreign(t, summarizedValue("v"))}
+		merges[i] = MergeRequest{Key: key(fmt.Sprint(i), ""), State: s.remoteState(t, summarizedValue("v"))}
 	}
 	slices.SortFunc(merges, func(a, b MergeRequest) int { return bytes.Compare(AppendKey(nil, a.Key), AppendKey(nil, b.Key)) })
 	errs, c := s.StartBulkMerge(t.Context(), merges)
@@ -245,7 +245,7 @@ func TestIngestedItemsHaveSummaries(t *testing.T) {
 }
 
 func TestLeafIsCorrectAfterOverwritingACorruptRecord(t *testing.T) {
-	s, k := open(t, vfs.NewMem(), cacheOf(-1)), key("a", "")
+	s, k := open(t, vfs.NewMem(), withItemCache(-1)), key("a", "")
 	w := s.write("new")
 	w.Context = s.put(t, k, s.write(summarizedValue("old"))).State.Context()
 	must(t, s.FaultInjector().InjectCorruption(t.Context(), k))

@@ -10,8 +10,8 @@ import (
 	"github.com/starling-db/starling/causal"
 )
 
-// retime runs a touch, or a put that keeps the TTL, durably.
-func (s *testStore) retime(t *testing.T, k Key, ttl time.Duration, r causal.TTLUpdate) (PutResult, error) {
+// putWithTTLUpdate runs a touch, or a put that keeps the TTL, durably.
+func (s *testStore) putWithTTLUpdate(t *testing.T, k Key, ttl time.Duration, r causal.TTLUpdate) (PutResult, error) {
 	w := s.write("kept")
 	w.TTL = ttl
 	res, c, err := s.Put(t.Context(), PutRequest{Key: k, Write: w, TTLUpdate: &r, Sync: true, Group: 3})
@@ -26,13 +26,13 @@ func (s *testStore) retime(t *testing.T, k Key, ttl time.Duration, r causal.TTLU
 func TestTouchIsDurable(t *testing.T) {
 	fs := vfs.NewCrashableMem()
 	s, k := open(t, fs), key("a", "")
-	if _, err := s.retime(t, k, time.Hour, causal.TTLUpdate{TouchOnly: true}); !errors.Is(err, ErrNothingToTouch) {
+	if _, err := s.putWithTTLUpdate(t, k, time.Hour, causal.TTLUpdate{TouchOnly: true}); !errors.Is(err, ErrNothingToTouch) {
 		t.Fatalf("touch of an absent item: %v", err)
 	}
 	if got := s.engine.dir.identity.Load().Format; got != initialDirFormat {
 		t.Fatalf("format %d before the first touch", got)
 	}
-	res, err := s.retime(t, k, time.Hour, causal.TTLUpdate{TouchOnly: true, ReadState: s.foreign(t, "v")})
+	res, err := s.putWithTTLUpdate(t, k, time.Hour, causal.TTLUpdate{TouchOnly: true, ReadState: s.remoteState(t, "v")})
 	must(t, err)
 	s = open(t, fs.CrashClone(vfs.CrashCloneCfg{}))
 	got := s.get(t, k)
@@ -49,29 +49,29 @@ func TestTouchIsDurable(t *testing.T) {
 // A touch below the closed timestamp is rejected: the replica may be about to purge the version.
 func TestLateTouchIsRejected(t *testing.T) {
 	s, k := open(t, vfs.NewMem()), key("a", "")
-	held := s.foreign(t, "v")
+	held := s.remoteState(t, "v")
 	s.merge(t, MergeRequest{Key: k, State: held})
 	touchAt := func(h causal.HLC) error {
 		state, _ := causal.Touch(held, nil, h, time.Hour)
 		return s.Merge(t.Context(), []MergeRequest{{Key: k, State: state, Group: 3, NewWriteTimestamp: h}})[0]
 	}
-	early, late, closed := s.later(t, time.Second), s.later(t, time.Second), s.later(t, time.Second)
+	early, late, closed := s.advanceClock(t, time.Second), s.advanceClock(t, time.Second), s.advanceClock(t, time.Second)
 	must(t, touchAt(early))
 	must(t, s.WatermarkStore().CloseTimestamp(t.Context(), closed))
 	must(t, touchAt(early)) // already applied
 	if err := touchAt(late); !errors.Is(err, ErrLateWrite) {
 		t.Errorf("a late touch: %v", err)
 	}
-	must(t, touchAt(s.later(t, time.Second)))
+	must(t, touchAt(s.advanceClock(t, time.Second)))
 }
 
 // A stale copy does not bring back a value whose tombstone the other replicas have purged.
 func TestTouchOfAPurgedValue(t *testing.T) {
 	s, k := open(t, vfs.NewMem()), key("a", "")
 	s.put(t, k, s.write("deleted elsewhere"))
-	level := s.later(t, time.Hour)
+	level := s.advanceClock(t, time.Hour)
 	read := causal.State{Floor: level, PurgeLevel: level}
-	if _, err := s.retime(t, k, time.Hour, causal.TTLUpdate{TouchOnly: true, ReadState: read}); !errors.Is(err,
+	if _, err := s.putWithTTLUpdate(t, k, time.Hour, causal.TTLUpdate{TouchOnly: true, ReadState: read}); !errors.Is(err,
 		ErrNothingToTouch) {
 		t.Errorf("got %v", err)
 	}
@@ -79,11 +79,11 @@ func TestTouchOfAPurgedValue(t *testing.T) {
 
 func TestKeepTTLOfAVersionThatWasOnlyRead(t *testing.T) {
 	s := open(t, vfs.NewMem())
-	read := s.foreign(t, "v")
+	read := s.remoteState(t, "v")
 	want := causal.NewHLC(s.time.ms.Load()+5000, 0)
 	read.Versions[0].ExpiresAt = want
 	s.time.advance(time.Second)
-	res, err := s.retime(t, key("a", ""), time.Hour, causal.TTLUpdate{ReadState: read})
+	res, err := s.putWithTTLUpdate(t, key("a", ""), time.Hour, causal.TTLUpdate{ReadState: read})
 	if err != nil || res.Version.ExpiresAt != want {
 		t.Errorf("expires at %v, want %v: %v", res.Version.ExpiresAt, want, err)
 	}
@@ -96,7 +96,7 @@ func TestStaleTouchDoesNotOverrideLaterOnes(t *testing.T) {
 	stale := s.write("")
 	stale.TTL = time.Second
 	s.time.advance(200 * time.Millisecond)
-	_, err := s.retime(t, k, 0, touch)
+	_, err := s.putWithTTLUpdate(t, k, 0, touch)
 	must(t, err)
 	if _, _, err := s.Put(t.Context(), PutRequest{Key: k, Write: stale, TTLUpdate: &touch, Group: 3}); !errors.Is(err,
 		ErrNothingToTouch) {

@@ -13,8 +13,8 @@ import (
 	"github.com/starling-db/starling/causal"
 )
 
-// half returns a Transfer for the first or second half of the token space.
-func half(second bool, n int, origin uint64) Transfer {
+// halfRingTransfer returns a Transfer for the first or second half of the token space.
+func halfRingTransfer(second bool, n int, origin uint64) Transfer {
 	if second {
 		return Transfer{First: 1 << 63, Last: math.MaxUint64, Group: n, OriginEpoch: origin}
 	}
@@ -27,7 +27,7 @@ func TestTransfersAreDurable(t *testing.T) {
 	fs := vfs.NewCrashableMem()
 	s := open(t, fs)
 	ctx := context.Background()
-	a, b := half(false, 3, 5), half(true, 3, 5)
+	a, b := halfRingTransfer(false, 3, 5), halfRingTransfer(true, 3, 5)
 	of := TransferProgress{Transfer: a, Source: node(1), Epoch: 6, LowWatermark: 7, GCThreshold: 8,
 		Cursor: []byte("some key"), Done: true}
 	other := TransferProgress{Transfer: b, Source: node(2), Epoch: 6}
@@ -36,7 +36,7 @@ func TestTransfersAreDurable(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
-	c := half(true, 3, 4)
+	c := halfRingTransfer(true, 3, 4)
 	if err := s.TransferLog().MarkComplete(ctx, CompletedTransfer{c, 2}); err != nil { // also syncs the unsynced progress records
 		t.Fatal(err)
 	}
@@ -73,17 +73,17 @@ func TestTransfersAreDurable(t *testing.T) {
 func TestInvalidTransfers(t *testing.T) {
 	s := open(t, vfs.NewMem())
 	ctx := context.Background()
-	m := half(false, 3, 5)
+	m := halfRingTransfer(false, 3, 5)
 	if err := errors.Join(s.TransferLog().MarkComplete(ctx, CompletedTransfer{m, 2}), s.TransferLog().SetProgress(ctx,
-		TransferProgress{Transfer: half(true, 3, 5), Source: node(1)})); err != nil {
+		TransferProgress{Transfer: halfRingTransfer(true, 3, 5), Source: node(1)})); err != nil {
 		t.Fatal(err)
 	}
-	s.raw(t, transferKey(transferCompleteKind, m), []byte("no record"))
-	s.raw(t, append(transferKey(transferProgressKind, half(true, 3, 5)), 1, 2), []byte("no record"))
+	s.setRaw(t, transferKey(transferCompleteKind, m), []byte("no record"))
+	s.setRaw(t, append(transferKey(transferProgressKind, halfRingTransfer(true, 3, 5)), 1, 2), []byte("no record"))
 	if marks, err := s.TransferLog().Completed(); err != nil || len(marks) != 0 {
 		t.Errorf("a corrupt mark counts: %v, %v", marks, err)
 	}
-	if list, err := s.TransferLog().Progress(half(true, 3, 5)); err != nil || len(list) != 1 {
+	if list, err := s.TransferLog().Progress(halfRingTransfer(true, 3, 5)); err != nil || len(list) != 1 {
 		t.Errorf("one of two records can be read, got %v, %v", list, err)
 	}
 	for _, m := range []Transfer{
@@ -155,7 +155,7 @@ func TestDropRange(t *testing.T) {
 
 // A replica that has a GC threshold but no low watermark reports zero watermarks, yet rejects
 // versions that may have been purged elsewhere.
-func TestClaimThatArrives(t *testing.T) {
+func TestGCThresholdWithoutLowWatermark(t *testing.T) {
 	s := open(t, vfs.NewMem())
 	ctx := context.Background()
 	if err := s.WatermarkStore().Set(ctx, 0, []Watermarks{{Group: 3, GCThreshold: 9}}); err != nil {

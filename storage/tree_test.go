@@ -31,8 +31,8 @@ func (s *testStore) recountedLeaves(t testing.TB) map[leafID]Leaf {
 	return leaves
 }
 
-// storedLeaves returns the in-memory Merkle leaves.
-func (s *testStore) storedLeaves() map[leafID]Leaf {
+// inMemoryLeaves returns the in-memory Merkle leaves.
+func (s *testStore) inMemoryLeaves() map[leafID]Leaf {
 	leaves := make(map[leafID]Leaf)
 	for i := range s.engine.merkleLeaves.shards {
 		for bucket, of := range s.engine.merkleLeaves.shards[i].leaves {
@@ -49,7 +49,7 @@ func (s *testStore) storedLeaves() map[leafID]Leaf {
 func (s *testStore) checkTrees(t testing.TB) {
 	t.Helper()
 	want := s.recountedLeaves(t)
-	if have := s.storedLeaves(); !maps.Equal(have, want) {
+	if have := s.inMemoryLeaves(); !maps.Equal(have, want) {
 		t.Fatalf("%d leaves are kept, %d counted, or they differ", len(have), len(want))
 	}
 	stored := make(map[leafID]Leaf)
@@ -86,7 +86,7 @@ func TestTreesFollowItems(t *testing.T) {
 	s.checkTrees(t)
 	var merges []MergeRequest
 	for i := range 20 {
-		merges = append(merges, MergeRequest{Key: sameLeaf("p", i%5), State: s.foreign(t, fmt.Sprint(i)),
+		merges = append(merges, MergeRequest{Key: sameLeaf("p", i%5), State: s.remoteState(t, fmt.Sprint(i)),
 			FallbackFor: node(2), Sync: i%2 == 0})
 	}
 	must(t, errors.Join(s.Merge(ctx, merges)...))
@@ -96,7 +96,7 @@ func TestTreesFollowItems(t *testing.T) {
 		t.Errorf("%+v, want one leaf of 6 items", l)
 	}
 	for _, h := range s.hints(t, node(2)) {
-		if ok, err := s.SettleHint(ctx, h, s.get(t, h.Key).Digest(), true); err != nil || !ok {
+		if ok, err := s.AckHint(ctx, h, s.get(t, h.Key).Digest(), true); err != nil || !ok {
 			t.Fatalf("settled %v, %v", ok, err)
 		}
 	}
@@ -105,7 +105,7 @@ func TestTreesFollowItems(t *testing.T) {
 	s.put(t, other, s.write("x"))
 	must(t, s.DropBucket(ctx, k.Bucket))
 	s.checkTrees(t)
-	if n := len(s.storedLeaves()); n != 1 {
+	if n := len(s.inMemoryLeaves()); n != 1 {
 		t.Errorf("%d leaves, want that of the other bucket", n)
 	}
 	mustClose(t, s)
@@ -210,13 +210,13 @@ func TestTreesDamaged(t *testing.T) {
 	s.put(t, key("q", "b"), s.write("two"))
 	_, err := s.MerkleTrees().Recount(context.Background(), LeafRange{All: true}, noDelay)
 	must(t, err)
-	s.raw(t, leafIDForItem(AppendKey(nil, key("p", "a"))).dbKey(), []byte("nonsense"))
+	s.setRaw(t, leafIDForItem(AppendKey(nil, key("p", "a"))).dbKey(), []byte("nonsense"))
 	mustClose(t, s)
 	s = open(t, fs)
-	if n := len(s.storedLeaves()); n != 1 || !s.MerkleTrees().NeedsRecount() {
+	if n := len(s.inMemoryLeaves()); n != 1 || !s.MerkleTrees().NeedsRecount() {
 		t.Errorf("%d leaves, suspect %v", n, s.MerkleTrees().NeedsRecount())
 	}
-	s.raw(t, AppendKey(nil, key("q", "b")), []byte("nonsense"))
+	s.setRaw(t, AppendKey(nil, key("q", "b")), []byte("nonsense"))
 	found, err := s.MerkleTrees().Recount(context.Background(), LeafRange{All: true}, noDelay)
 	if err != nil || found != (RecountStats{Items: 2, CorrectedLeaves: 2, CorruptItems: 1}) ||
 		!s.MerkleTrees().NeedsRecount() {
@@ -249,7 +249,7 @@ func TestLeafRange(t *testing.T) {
 
 // Concurrent recounts of the same leaves correct each leaf once, without applying stale
 // corrections.
-func TestRecountsDontMeet(t *testing.T) {
+func TestConcurrentRecounts(t *testing.T) {
 	s := open(t, vfs.NewMem())
 	for i := range 100 {
 		s.put(t, key(fmt.Sprint(i), ""), s.write("v"))

@@ -35,9 +35,9 @@ func TestUsage(t *testing.T) {
 }
 
 // The space of a dropped bucket is reclaimed even without further writes.
-func TestDropGivesSpaceBack(t *testing.T) {
+func TestDropBucketReclaimsSpace(t *testing.T) {
 	mem := vfs.NewMem()
-	s := open(t, mem, eager)
+	s := open(t, mem, withEagerBlobRewrites)
 	for i := range 2000 {
 		s.put(t, key(fmt.Sprint(i), ""), s.write(largeValue(i)))
 	}

@@ -20,7 +20,7 @@ import (
 	"github.com/starling-db/starling/causal"
 )
 
-var apartItems = flag.Int("items", 60_000, "how many items of 1 KiB the stores of BenchmarkReadsApart and BenchmarkUpdatesApart have")
+var separationBenchItems = flag.Int("items", 60_000, "how many items of 1 KiB the stores of BenchmarkReadsApart and BenchmarkUpdatesApart have")
 
 // populatedStore returns a store on the real disk with a minimal cache, with or without value
 // separation. Every third item has been overwritten.
@@ -29,17 +29,17 @@ func populatedStore(b *testing.B, apart bool, written *vfs.DiskWriteStatsCollect
 	dir := b.TempDir()
 	fs, watch := vfs.WithDiskHealthChecks(vfs.Default, time.Hour, written, func(vfs.DiskSlowInfo) {})
 	b.Cleanup(func() { _ = watch.Close() })
-	s := open(b, fs, cacheOf(-1), func(o *Options) {
+	s := open(b, fs, withItemCache(-1), func(o *Options) {
 		o.Dir, o.MemTableBytes, o.Rand, o.valueSeparation = dir, 16<<20, nil, defaultValueSeparation
 		if !apart {
 			o.valueSeparation = pebble.ValueSeparationPolicy{TargetGarbageRatio: 1}
 		}
 	})
-	for i := range *apartItems {
+	for i := range *separationBenchItems {
 		s.update(b, i)
 	}
 	s.compact(b)
-	for i := 0; i < *apartItems; i += 3 {
+	for i := 0; i < *separationBenchItems; i += 3 {
 		s.update(b, i)
 	}
 	s.compact(b)
@@ -76,11 +76,11 @@ func BenchmarkReadsApart(b *testing.B) {
 		do   func(s *testStore) error
 	}{
 		{"get", func(s *testStore) error {
-			_, err := s.Get(b.Context(), key(strconv.Itoa(rand.N(*apartItems)), ""))
+			_, err := s.Get(b.Context(), key(strconv.Itoa(rand.N(*separationBenchItems)), ""))
 			return err
 		}},
 		{"digest", func(s *testStore) error {
-			_, _, _, err := s.StartGetDigest(key(strconv.Itoa(rand.N(*apartItems)), ""))
+			_, _, _, err := s.StartGetDigest(key(strconv.Itoa(rand.N(*separationBenchItems)), ""))
 			return err
 		}},
 		{"page of 100", func(s *testStore) error {
@@ -97,13 +97,13 @@ func BenchmarkReadsApart(b *testing.B) {
 		for round := range 6 {
 			s := stores[round%2]
 			b.Run(fmt.Sprintf("%s/apart=%t", op.name, round%2 == 1), func(b *testing.B) {
-				before, begun := s.Metrics().CacheMisses, processorTime(b)
+				before, begun := s.Metrics().CacheMisses, processCPUTime(b)
 				for b.Loop() {
 					if err := op.do(s); err != nil {
 						b.Fatal(err)
 					}
 				}
-				b.ReportMetric(float64((processorTime(b)-begun).Microseconds())/float64(b.N), "cpu-µs/op")
+				b.ReportMetric(float64((processCPUTime(b)-begun).Microseconds())/float64(b.N), "cpu-µs/op")
 				b.ReportMetric(float64(s.Metrics().CacheMisses-before)/float64(b.N), "blocks/op")
 			})
 		}
@@ -125,10 +125,10 @@ func BenchmarkUpdatesApart(b *testing.B) {
 				}
 				return n
 			}
-			before, begun, most := wrote(), processorTime(b), uint64(0)
+			before, begun, most := wrote(), processCPUTime(b), uint64(0)
 			b.ResetTimer()
 			for i := range b.N {
-				s.update(b, rand.N(*apartItems))
+				s.update(b, rand.N(*separationBenchItems))
 				if i%1024 == 0 {
 					m := s.Metrics()
 					most = max(most, m.DiskBytes-m.LogBytes)
@@ -137,13 +137,13 @@ func BenchmarkUpdatesApart(b *testing.B) {
 			must(b, s.engine.db.Flush())
 			eventually(b, "compactions end", func() bool { return s.engine.db.Metrics().Compact.NumInProgress == 0 })
 			b.ReportMetric(float64(wrote()-before)/float64(b.N), "written-B/op")
-			b.ReportMetric(float64((processorTime(b)-begun).Microseconds())/float64(b.N), "cpu-µs/op")
-			b.ReportMetric(float64(most)/float64(*apartItems*(1<<10+100)), "space")
+			b.ReportMetric(float64((processCPUTime(b)-begun).Microseconds())/float64(b.N), "cpu-µs/op")
+			b.ReportMetric(float64(most)/float64(*separationBenchItems*(1<<10+100)), "space")
 		})
 	}
 }
 
-func processorTime(b *testing.B) time.Duration {
+func processCPUTime(b *testing.B) time.Duration {
 	var r syscall.Rusage
 	must(b, syscall.Getrusage(syscall.RUSAGE_SELF, &r))
 	return time.Duration(r.Utime.Nano() + r.Stime.Nano())
@@ -167,7 +167,7 @@ func BenchmarkSummaries(b *testing.B) {
 		}
 		var stores []*testStore
 		for _, minBytes := range []int{math.MaxInt, 1} {
-			s := open(b, vfs.Default, cacheOf(-1), func(o *Options) {
+			s := open(b, vfs.Default, withItemCache(-1), func(o *Options) {
 				o.Dir, o.CacheBytes, o.MemTableBytes = b.TempDir(), 8<<20, 16<<20
 				o.valueSeparation, o.minSummarizedBytes = defaultValueSeparation, minBytes
 			})
@@ -181,11 +181,11 @@ func BenchmarkSummaries(b *testing.B) {
 			for round := range 4 {
 				name := fmt.Sprintf("%dKiB/%s/summaries=%t", size>>10, []string{"digest", "overwrite"}[op], round%2 == 1)
 				b.Run(name, func(b *testing.B) {
-					begun := processorTime(b)
+					begun := processCPUTime(b)
 					for b.Loop() {
 						do(b, stores[round%2], rand.N(items))
 					}
-					b.ReportMetric(float64((processorTime(b)-begun).Microseconds())/float64(b.N), "cpu-µs/op")
+					b.ReportMetric(float64((processCPUTime(b)-begun).Microseconds())/float64(b.N), "cpu-µs/op")
 				})
 			}
 		}

@@ -21,14 +21,14 @@ import (
 	"github.com/starling-db/starling/test/long"
 )
 
-// eager configures blob files to be rewritten as soon as they contain 1% garbage.
-func eager(o *Options) {
+// withEagerBlobRewrites configures blob files to be rewritten as soon as they contain 1% garbage.
+func withEagerBlobRewrites(o *Options) {
 	o.EnsureDefaults()
 	o.valueSeparation.RewriteMinimumAge, o.valueSeparation.TargetGarbageRatio = time.Nanosecond, .01
 }
 
-// lazy disables blob file rewrites.
-func lazy(o *Options) {
+// withoutBlobRewrites disables blob file rewrites.
+func withoutBlobRewrites(o *Options) {
 	o.EnsureDefaults()
 	o.valueSeparation.TargetGarbageRatio = 1
 }
@@ -44,9 +44,9 @@ func (s *testStore) compact(t testing.TB) {
 // item. No blob file is rewritten yet.
 func writeAndOverwriteHalf(t *testing.T, fs vfs.FS, items int) {
 	t.Helper()
-	s := open(t, fs, lazy)
+	s := open(t, fs, withoutBlobRewrites)
 	for i := range items {
-		s.merge(t, MergeRequest{Key: key(fmt.Sprint(i), ""), State: s.foreign(t, largeValue(i))})
+		s.merge(t, MergeRequest{Key: key(fmt.Sprint(i), ""), State: s.remoteState(t, largeValue(i))})
 	}
 	s.compact(t)
 	for i := 0; i < items; i += 2 {
@@ -59,8 +59,8 @@ func writeAndOverwriteHalf(t *testing.T, fs vfs.FS, items int) {
 	mustClose(t, s)
 }
 
-// wantHalf checks the items of writeAndOverwriteHalf.
-func (s *testStore) wantHalf(t testing.TB, items int) {
+// wantHalfOverwritten checks the items of writeAndOverwriteHalf.
+func (s *testStore) wantHalfOverwritten(t testing.TB, items int) {
 	t.Helper()
 	for i := range items {
 		want := largeValue(i)
@@ -96,7 +96,7 @@ func TestRewriteOfADamagedBlob(t *testing.T) {
 	mem := vfs.NewCrashableMem()
 	writeAndOverwriteHalf(t, mem, 40)
 	rewrite(t, mem, blobFiles(t, mem)[0], func(b []byte) []byte { b[len(b)/2] ^= 1; return b })
-	s, err := tryOpen(mem, eager)
+	s, err := tryOpen(mem, withEagerBlobRewrites)
 	if err == nil {
 		<-s.Failed()
 		err = s.Close()
@@ -133,7 +133,7 @@ func TestCompactionOfADamagedBlob(t *testing.T) {
 	mem := vfs.NewCrashableMem()
 	writeAndOverwriteHalf(t, mem, items)
 	rewrite(t, mem, blobFiles(t, mem)[0], func(b []byte) []byte { b[len(b)/2] ^= 1; return b })
-	s, err := tryOpen(mem, lazy, func(o *Options) { o.valueSeparation.MaxBlobReferenceDepth = 1 })
+	s, err := tryOpen(mem, withoutBlobRewrites, func(o *Options) { o.valueSeparation.MaxBlobReferenceDepth = 1 })
 	must(t, err)
 	s.put(t, key("0", ""), s.write("small"))
 	must(t, s.engine.db.Flush())
@@ -150,23 +150,23 @@ func TestCompactionOfADamagedBlob(t *testing.T) {
 	}
 }
 
-// crashes is an errorfs.Injector that, while enabled, takes a crash image before every write
+// crashImageCollector is an errorfs.Injector that, while enabled, takes a crash image before every write
 // operation.
-type crashes struct {
-	on   atomic.Bool
-	mem  *vfs.MemFS
-	mu   sync.Mutex // operations come from Pebble's goroutines, too
-	left []*vfs.MemFS
+type crashImageCollector struct {
+	on          atomic.Bool
+	mem         *vfs.MemFS
+	mu          sync.Mutex // operations come from Pebble's goroutines, too
+	crashImages []*vfs.MemFS
 }
 
-func (c *crashes) String() string { return "crashes" }
+func (c *crashImageCollector) String() string { return "crashes" }
 
-func (c *crashes) MaybeError(op errorfs.Op) error {
+func (c *crashImageCollector) MaybeError(op errorfs.Op) error {
 	if c.on.Load() && op.Kind.ReadOrWrite() == errorfs.OpIsWrite {
 		c.mu.Lock()
 		defer c.mu.Unlock()
-		n := len(c.left)
-		c.left = append(c.left, c.mem.CrashClone(vfs.CrashCloneCfg{UnsyncedDataPercent: n % 2 * 50,
+		n := len(c.crashImages)
+		c.crashImages = append(c.crashImages, c.mem.CrashClone(vfs.CrashCloneCfg{UnsyncedDataPercent: n % 2 * 50,
 			RNG: rand.New(rand.NewPCG(uint64(n), 1))}))
 	}
 	return nil
@@ -178,8 +178,8 @@ func TestCrashWithValueSeparation(t *testing.T) {
 	const items = 40
 	mem := vfs.NewCrashableMem()
 	writeAndOverwriteHalf(t, mem, items)
-	c := &crashes{mem: mem}
-	s := open(t, errorfs.Wrap(mem, c), lazy)
+	c := &crashImageCollector{mem: mem}
+	s := open(t, errorfs.Wrap(mem, c), withoutBlobRewrites)
 	s.addIndex(t)
 	s.buildIndexStep(t)
 	for i := range items {
@@ -188,18 +188,18 @@ func TestCrashWithValueSeparation(t *testing.T) {
 	c.on.Store(true)
 	s.compact(t)
 	mustClose(t, s)
-	compacted := len(c.left)
-	s = open(t, errorfs.Wrap(mem, c), eager)
+	compacted := len(c.crashImages)
+	s = open(t, errorfs.Wrap(mem, c), withEagerBlobRewrites)
 	s.awaitRewrites(t)
 	mustClose(t, s)
 	c.on.Store(false)
-	t.Logf("%d power cuts, %d of them before the rewrites", len(c.left), compacted)
-	for i, left := range c.left {
-		s, err := tryOpen(left, lazy)
+	t.Logf("%d power cuts, %d of them before the rewrites", len(c.crashImages), compacted)
+	for i, left := range c.crashImages {
+		s, err := tryOpen(left, withoutBlobRewrites)
 		if err != nil {
 			t.Fatalf("power cut %d: %v", i, err)
 		}
-		s.wantHalf(t, items)
+		s.wantHalfOverwritten(t, items)
 		for i := range items {
 			wantValues(t, s.get(t, key("new "+fmt.Sprint(i), "")), largeValue(i))
 		}
@@ -218,7 +218,7 @@ func TestValueSeparationOracle(t *testing.T) {
 	at := func(bucket uint64, i int) Key { return bucketKey(bucket, fmt.Sprint(i), "") }
 	rewrites := int64(0)
 	for round := range long.Rounds(100) {
-		s := open(t, mem, eager, cacheOf(-1), func(o *Options) { o.valueSeparation.MaxBlobReferenceDepth = 1 + round%4 })
+		s := open(t, mem, withEagerBlobRewrites, withItemCache(-1), func(o *Options) { o.valueSeparation.MaxBlobReferenceDepth = 1 + round%4 })
 		for range 300 {
 			bucket, i := uint64(r.IntN(buckets)), r.IntN(items)
 			k := at(bucket, i)
@@ -260,9 +260,9 @@ func TestValueSeparationOracle(t *testing.T) {
 // The flush and compaction metrics count the bytes of blob files exactly once.
 func TestBlobWritesAreCounted(t *testing.T) {
 	mem := vfs.NewMem()
-	s := open(t, mem, lazy)
+	s := open(t, mem, withoutBlobRewrites)
 	for i := range 100 {
-		s.merge(t, MergeRequest{Key: key(fmt.Sprint(i), ""), State: s.foreign(t, largeValue(i))})
+		s.merge(t, MergeRequest{Key: key(fmt.Sprint(i), ""), State: s.remoteState(t, largeValue(i))})
 	}
 	must(t, s.engine.db.Flush())
 	if m := s.Metrics(); m.BytesFlushed != diskUsage(t, mem) || m.BytesCompacted != 0 {
@@ -302,7 +302,7 @@ func TestObsoleteValuesAreReclaimed(t *testing.T) {
 				all(t, s, func(k Key, i int) {
 					if (i*31+round)%4 == 0 {
 						s.merge(t, MergeRequest{Key: k, Policy: causal.LastWriteWins,
-							State: s.foreign(t, largeValue(i))})
+							State: s.remoteState(t, largeValue(i))})
 					}
 				})
 				must(t, s.engine.db.Flush())
@@ -319,10 +319,10 @@ func TestObsoleteValuesAreReclaimed(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			mem := vfs.NewMem()
-			s := open(t, mem, lazy)
-			s.merge(t, MergeRequest{Key: bucketKey(1, "other", ""), State: s.foreign(t, largeValue(0))})
+			s := open(t, mem, withoutBlobRewrites)
+			s.merge(t, MergeRequest{Key: bucketKey(1, "other", ""), State: s.remoteState(t, largeValue(0))})
 			all(t, s, func(k Key, i int) {
-				s.merge(t, MergeRequest{Key: k, Policy: causal.LastWriteWins, State: s.foreign(t, largeValue(i))})
+				s.merge(t, MergeRequest{Key: k, Policy: causal.LastWriteWins, State: s.remoteState(t, largeValue(i))})
 			})
 			s.compact(t)
 			c.do(t, s)
@@ -330,7 +330,7 @@ func TestObsoleteValuesAreReclaimed(t *testing.T) {
 			t.Logf("%d bytes before rewrites", diskUsage(t, mem))
 			mustClose(t, s)
 			s = open(t, mem, func(o *Options) {
-				eager(o)
+				withEagerBlobRewrites(o)
 				o.valueSeparation.TargetGarbageRatio = defaultValueSeparation.TargetGarbageRatio
 			})
 			most := uint64(c.left*(defaultValueSeparation.MinimumSize+100)*3/2 + 16<<10) // allow for SSTable overhead
@@ -346,7 +346,7 @@ func TestObsoleteValuesAreReclaimed(t *testing.T) {
 
 // Hints, leaves, system records and small items stay inline, where compactions and cold reads are
 // cheaper.
-func TestSmallValuesStayWithTheirKeys(t *testing.T) {
+func TestSmallValuesStayInline(t *testing.T) {
 	mem := vfs.NewMem()
 	s := open(t, mem, func(o *Options) { o.valueSeparation = defaultValueSeparation })
 	for i := range 100 {

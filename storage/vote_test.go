@@ -18,8 +18,8 @@ import (
 	"github.com/starling-db/starling/internal/register"
 )
 
-// openLinear opens a store whose directory format supports linearizable buckets.
-func openLinear(t testing.TB, fs vfs.FS, change ...func(*Options)) *testStore {
+// openLinearizable opens a store whose directory format supports linearizable buckets.
+func openLinearizable(t testing.TB, fs vfs.FS, change ...func(*Options)) *testStore {
 	t.Helper()
 	s := open(t, fs, change...)
 	must(t, s.engine.upgradeFormatForLinearizable())
@@ -53,7 +53,7 @@ func (s *testStore) vote(t testing.TB, k Key, m register.Message[causal.State]) 
 	return a
 }
 
-func (s *testStore) look(t testing.TB, k Key) register.Answer[causal.State] {
+func (s *testStore) queryRegister(t testing.TB, k Key) register.Answer[causal.State] {
 	t.Helper()
 	return s.vote(t, k, register.Message[causal.State]{Kind: register.Query})
 }
@@ -78,7 +78,7 @@ func (s *testStore) mergeBallot(t testing.TB, k Key, b causal.Ballot, value stri
 // wantRegister checks the acceptor state of k. late is the expected StoredWithoutVote.
 func (s *testStore) wantRegister(t testing.TB, k Key, promised, accepted causal.Ballot, late bool, value string) {
 	t.Helper()
-	a := s.look(t, k)
+	a := s.queryRegister(t, k)
 	if a.Promised != promised || a.Accepted != accepted || a.StoredWithoutVote != late || values(a.Value) != value {
 		t.Fatalf("promised %v, accepted %v, late %t, %q; want %v, %v, %t, %q", a.Promised, a.Accepted,
 			a.StoredWithoutVote,
@@ -107,16 +107,16 @@ func (s *testStore) storedPromises(t testing.TB) (n int) {
 
 // Answers survive an immediate power loss. This covers votes, and promises for both absent and
 // existing items.
-func TestVotesSurvive(t *testing.T) {
+func TestVotesSurviveCrash(t *testing.T) {
 	fs := vfs.NewCrashableMem()
-	s := openLinear(t, fs)
+	s := openLinearizable(t, fs)
 	never, written, learned := key("never", ""), key("written", ""), key("learned", "")
 	if !s.prepare(t, never, ballot(5, 2)) || !s.accept(t, written, ballot(3, 1), "x") ||
 		!s.prepare(t, written, ballot(6, 1)) {
 		t.Fatal("refused")
 	}
 	s.mergeBallot(t, learned, ballot(4, 1), "y") // unsynced; the query below must sync before it replies
-	s.look(t, learned)
+	s.queryRegister(t, learned)
 	before := s.LogPosition().Acknowledged()
 	check := func(t *testing.T, s *testStore) {
 		s.wantRegister(t, never, ballot(5, 2), causal.Ballot{}, false, "")
@@ -162,7 +162,7 @@ func TestAnswerIsDurable(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			fs := vfs.NewCrashableMem()
-			s := openLinear(t, fs)
+			s := openLinearizable(t, fs)
 			if c.merged {
 				s.mergeBallot(t, k, b, "x")
 			}
@@ -183,8 +183,8 @@ func TestAnswerIsDurable(t *testing.T) {
 }
 
 // A promise does not create an item: it adds no record, leaf entry or scan result.
-func TestPromiseIsNoItem(t *testing.T) {
-	s := openLinear(t, vfs.NewMem())
+func TestPromiseCreatesNoItem(t *testing.T) {
+	s := openLinearizable(t, vfs.NewMem())
 	k := key("a", "")
 	s.prepare(t, k, ballot(5, 1))
 	if s.MerkleTrees().HasItems([]uint64{k.Bucket}, 0, LeafCount-1) {
@@ -211,7 +211,7 @@ func TestPromiseIsNoItem(t *testing.T) {
 // a vote and does not change the promise.
 func TestMergeBelowAPromise(t *testing.T) {
 	fs := vfs.NewMem()
-	s := openLinear(t, fs)
+	s := openLinearizable(t, fs)
 	asked, overtaken := key("asked", ""), key("overtaken", "")
 	s.prepare(t, asked, ballot(5, 1))
 	s.mergeBallot(t, asked, ballot(4, 1), "x")
@@ -224,7 +224,7 @@ func TestMergeBelowAPromise(t *testing.T) {
 		s.wantRegister(t, overtaken, ballot(3, 1).Next(), ballot(3, 2), true, "y")
 		wantValues(t, s.get(t, overtaken), "y")
 		s.checkTrees(t)
-		s.wantCounted(t, 0)
+		s.wantCleanRecount(t, 0)
 		if _, err := s.Get(context.Background(), asked); err != nil || len(s.Quarantine().TakeCorruptKeys()) != 0 {
 			t.Fatalf("a late version counts as damage: %v", err)
 		}
@@ -244,7 +244,7 @@ func TestMergeBelowAPromise(t *testing.T) {
 // Anti-entropy treats owners with the same version as equal, regardless of their promises and
 // votes.
 func TestVotesAreNotCompared(t *testing.T) {
-	a, b := openLinear(t, vfs.NewMem()), openLinear(t, vfs.NewMem())
+	a, b := openLinearizable(t, vfs.NewMem()), openLinearizable(t, vfs.NewMem())
 	k := key("a", "")
 	a.accept(t, k, ballot(4, 1), "x")
 	b.prepare(t, k, ballot(7, 1))
@@ -252,7 +252,7 @@ func TestVotesAreNotCompared(t *testing.T) {
 	leaf := LeafOf(k.Token)
 	ofA, ofB := a.MerkleTrees().Leaves(nil, []uint64{k.Bucket}, leaf, leaf), b.MerkleTrees().Leaves(nil,
 		[]uint64{k.Bucket}, leaf, leaf)
-	if !b.look(t, k).StoredWithoutVote || a.get(t, k).Digest() != b.get(t, k).Digest() || !slices.Equal(ofA, ofB) ||
+	if !b.queryRegister(t, k).StoredWithoutVote || a.get(t, k).Digest() != b.get(t, k).Digest() || !slices.Equal(ofA, ofB) ||
 		ofA[0].Items != 1 {
 		t.Errorf("they differ: %v, %v", ofA, ofB)
 	}
@@ -266,7 +266,7 @@ func TestVotesAreNotCompared(t *testing.T) {
 // and are purged.
 func TestClosedTimestampEndsPromises(t *testing.T) {
 	fs := vfs.NewMem()
-	s := openLinear(t, fs)
+	s := openLinearizable(t, fs)
 	ctx := context.Background()
 	for i := range 3 * dropItemBatchSize {
 		_, _, err := s.Acceptor().StartVote(ctx, VoteRequest{Key: key("many", string(rune('a'+i))),
@@ -302,7 +302,7 @@ func TestClosedTimestampEndsPromises(t *testing.T) {
 // A tombstone is purged only when its ballot is also old. Afterward, the node still rejects the
 // ballots that it promised to reject.
 func TestPurgedRecordKeepsItsPromise(t *testing.T) {
-	s := openLinear(t, vfs.NewMem())
+	s := openLinearizable(t, vfs.NewMem())
 	k := key("a", "")
 	deleted := proposed(ballot(1, 1), "")
 	deleted.Versions[0].Tombstone, deleted.Versions[0].Value = true, nil
@@ -311,12 +311,12 @@ func TestPurgedRecordKeepsItsPromise(t *testing.T) {
 	if !s.vote(t, k, register.Message[causal.State]{Kind: register.Accept, Ballot: accepted, Value: deleted}).Granted {
 		t.Fatal("refused")
 	}
-	level := s.later(t, time.Hour)
+	level := s.advanceClock(t, time.Hour)
 	s.setWatermarks(t, k, level, level, false)
 	if done := s.purge(t); done.RemovedItems != 0 {
 		t.Fatalf("purged though its ballot is new: %+v", done)
 	}
-	level = s.later(t, 3*time.Hour)
+	level = s.advanceClock(t, 3*time.Hour)
 	s.setWatermarks(t, k, level, level, false)
 	if done := s.purge(t); done.RemovedItems != 1 {
 		t.Fatalf("%+v", done)
@@ -328,9 +328,9 @@ func TestPurgedRecordKeepsItsPromise(t *testing.T) {
 }
 
 // Promises below a closed timestamp are kept until that timestamp is durable.
-func TestPromisesOutliveAnAttestThatFails(t *testing.T) {
+func TestPromisesSurviveFailedCloseTimestamp(t *testing.T) {
 	fs := vfs.NewCrashableMem()
-	s := openLinear(t, fs)
+	s := openLinearizable(t, fs)
 	k := key("a", "")
 	s.prepare(t, k, ballot(5, 1))
 	over, cancel := context.WithCancel(context.Background())
@@ -342,7 +342,7 @@ func TestPromisesOutliveAnAttestThatFails(t *testing.T) {
 		t.Error("taken, though others may have heard that it is not")
 	}
 	s.purge(t)
-	s.look(t, k)
+	s.queryRegister(t, k)
 	afterCrash(t, fs, func(t *testing.T, s *testStore) {
 		s.wantRegister(t, k, ballot(5, 1), causal.Ballot{}, false, "")
 	})
@@ -350,8 +350,8 @@ func TestPromisesOutliveAnAttestThatFails(t *testing.T) {
 
 // A record that was stored without a vote is not corrupt: backups, anti-entropy, hints and
 // corruption checks all treat it as a normal record.
-func TestLateIsHealthy(t *testing.T) {
-	s := openLinear(t, vfs.NewMem())
+func TestStoredWithoutVoteIsNotCorrupt(t *testing.T) {
+	s := openLinearizable(t, vfs.NewMem())
 	ctx := context.Background()
 	must(t, s.SegmentLog().Start(ctx, s.clock.Latest()))
 	k := key("a", "")
@@ -395,7 +395,7 @@ func TestLateIsHealthy(t *testing.T) {
 // The segment log attributes each accepted proposal to its coordinator's process. A SenderProcessID
 // of zero means the local process.
 func TestVotesAreArchived(t *testing.T) {
-	s := openLinear(t, vfs.NewMem())
+	s := openLinearizable(t, vfs.NewMem())
 	must(t, s.SegmentLog().Start(context.Background(), s.clock.Latest()))
 	s.nextSegment(t) // skip the first segment, which includes changes from all nodes
 	for name, from := range map[string]uint64{"own": 0, "theirs": 9} {
@@ -418,7 +418,7 @@ func TestVotesAreArchived(t *testing.T) {
 // needs a scan.
 func TestProposalsAreArchived(t *testing.T) {
 	for _, vague := range []bool{false, true} {
-		s := openLinear(t, vfs.NewMem())
+		s := openLinearizable(t, vfs.NewMem())
 		if vague {
 			s.segments.maxEntries = 0
 		}
@@ -439,8 +439,8 @@ func TestProposalsAreArchived(t *testing.T) {
 }
 
 // Among concurrent coordinators, the one with the highest ballot wins.
-func TestVotesAtOnce(t *testing.T) {
-	s := openLinear(t, vfs.NewMem())
+func TestConcurrentVotes(t *testing.T) {
+	s := openLinearizable(t, vfs.NewMem())
 	k := key("a", "")
 	var all sync.WaitGroup
 	for i := range int64(32) {
@@ -483,7 +483,7 @@ func FuzzDecodePromise(f *testing.F) {
 // An older version may replace a later one that another replica has purged. This node has not voted
 // for the older version, and keeps its promise.
 func TestPurgedElsewhere(t *testing.T) {
-	s := openLinear(t, vfs.NewMem())
+	s := openLinearizable(t, vfs.NewMem())
 	k := key("a", "")
 	s.accept(t, k, ballot(9, 1), "gone")
 	older := proposed(ballot(8, 1), "x")
@@ -494,7 +494,7 @@ func TestPurgedElsewhere(t *testing.T) {
 	s.wantRegister(t, k, ballot(9, 1).Next(), ballot(8, 1), true, "x")
 }
 
-func wantNoVote(t *testing.T, s *testStore, k Key) {
+func wantExcludedFromQuorum(t *testing.T, s *testStore, k Key) {
 	t.Helper()
 	for _, m := range []register.Message[causal.State]{
 		{Kind: register.Query}, {Kind: register.Prepare, Ballot: ballot(50, 1)}, {Kind: register.Accept,
@@ -509,20 +509,20 @@ func wantNoVote(t *testing.T, s *testStore, k Key) {
 
 // A damaged record may have promised any ballot. After its repair, the node rejects every ballot
 // that could have been issued earlier.
-func TestDamagedHasNoVote(t *testing.T) {
+func TestCorruptItemIsExcludedFromQuorum(t *testing.T) {
 	fs := vfs.NewMem()
-	s := openLinear(t, fs)
+	s := openLinearizable(t, fs)
 	ctx := context.Background()
 	k := key("a", "")
 	s.accept(t, k, ballot(5, 1), "x")
 	must(t, s.FaultInjector().InjectCorruption(ctx, k))
-	wantNoVote(t, s, k)
+	wantExcludedFromQuorum(t, s, k)
 	if n := s.quarantineCorrupt(t); n != 1 {
 		t.Fatalf("%d records set aside", n)
 	}
-	wantNoVote(t, s, k)
+	wantExcludedFromQuorum(t, s, k)
 	s.mergeBallot(t, k, ballot(3, 1), "old")
-	wantNoVote(t, s, k)
+	wantExcludedFromQuorum(t, s, k)
 	mended, err := s.Quarantine().Repair(ctx, RepairRequest{Key: k, Policy: causal.Linear,
 		State: proposed(ballot(4, 1), "y")})
 	if err != nil || !mended {
@@ -530,36 +530,36 @@ func TestDamagedHasNoVote(t *testing.T) {
 	}
 	mustClose(t, s)
 	s = open(t, fs)
-	if a := s.look(t, k); !a.StoredWithoutVote || a.Accepted != ballot(4, 1) || a.Promised.Compare(ballot(5, 1)) <= 0 {
+	if a := s.queryRegister(t, k); !a.StoredWithoutVote || a.Accepted != ballot(4, 1) || a.Promised.Compare(ballot(5, 1)) <= 0 {
 		t.Fatalf("%+v", a)
 	}
 	if s.accept(t, k, ballot(4, 2), "z") || s.accept(t, k, ballot(5, 1), "z") {
 		t.Error("a promise was broken that went with the record")
 	}
-	if b := s.look(t, k).Promised.Next(); !s.accept(t, k, b, "z") {
+	if b := s.queryRegister(t, k).Promised.Next(); !s.accept(t, k, b, "z") {
 		t.Error("the item can't be written any more")
 	}
 }
 
-func TestRebuildingHasNoVote(t *testing.T) {
-	s := openLinear(t, vfs.NewMem())
+func TestRebuildingReplicaIsExcludedFromQuorum(t *testing.T) {
+	s := openLinearizable(t, vfs.NewMem())
 	k := key("a", "")
 	s.setWatermarks(t, k, 0, 0, true)
-	wantNoVote(t, s, k)
+	wantExcludedFromQuorum(t, s, k)
 	s.mergeBallot(t, k, ballot(5, 1), "x")
 	s.setWatermarks(t, k, 1, 0, false)
-	if a := s.look(t, k); !a.StoredWithoutVote || a.Accepted != ballot(5, 1) {
+	if a := s.queryRegister(t, k); !a.StoredWithoutVote || a.Accepted != ballot(5, 1) {
 		t.Fatalf("what came to a copy that had forgotten its promises is a vote: %+v", a)
 	}
 }
 
 // A node that lost its disk has lost its promises. After the rebuild, it rejects every ballot that
 // could be below one of them.
-func TestRebuiltKeepsForgottenPromises(t *testing.T) {
+func TestRebuiltReplicaHonorsLostPromises(t *testing.T) {
 	fs, k := vfs.NewMem(), key("a", "")
 	s := open(t, fs) // the store has not seen a linearizable bucket yet
 	s.setWatermarks(t, k, 0, 0, true)
-	s.later(t, 10*time.Second)
+	s.advanceClock(t, 10*time.Second)
 	s.setWatermarks(t, k, 1, 0, false)
 	for range 2 {
 		if s.prepare(t, k, ballot(9_000, 1)) || s.accept(t, k, ballot(9_000, 1), "x") {
@@ -585,13 +585,13 @@ func TestCorruptPromise(t *testing.T) {
 		},
 	} {
 		t.Run(name, func(t *testing.T) {
-			s := openLinear(t, vfs.NewMem())
+			s := openLinearizable(t, vfs.NewMem())
 			k := key("a", "")
 			s.prepare(t, k, ballot(5, 1))
-			s.raw(t, promiseKey(AppendKey(nil, k)), []byte("x"))
+			s.setRaw(t, promiseKey(AppendKey(nil, k)), []byte("x"))
 			look(t, s, k)
 			s.time.advance(time.Minute)
-			promised := s.look(t, k).Promised
+			promised := s.queryRegister(t, k).Promised
 			if promised.Compare(ballot(5, 1)) < 0 || s.accept(t, k, ballot(5, 0), "x") ||
 				!s.accept(t, k, promised, "x") {
 				t.Errorf("promised %v", promised)
@@ -604,8 +604,8 @@ func TestCorruptPromise(t *testing.T) {
 }
 
 // Invalid requests are rejected and leave the register unchanged.
-func TestVoteRefusesNonsense(t *testing.T) {
-	s := openLinear(t, vfs.NewMem())
+func TestVoteRejectsInvalidMessages(t *testing.T) {
+	s := openLinearizable(t, vfs.NewMem())
 	ctx := context.Background()
 	b := ballot(5, 1)
 	bare := proposed(b, "x")
@@ -648,7 +648,7 @@ func identityText(t *testing.T, fs vfs.FS) []byte {
 
 // The directory format stays compatible with older releases until the first write to a linearizable
 // bucket. From then on, they refuse to open it.
-func TestLinearFormat(t *testing.T) {
+func TestLinearizableDirFormat(t *testing.T) {
 	for name, first := range map[string]func(*testStore) error{
 		"a vote": func(s *testStore) error {
 			_, _, err := s.Acceptor().StartVote(context.Background(), VoteRequest{Key: key("b", ""),
@@ -686,7 +686,7 @@ func TestLinearFormat(t *testing.T) {
 
 // The store behaves like the in-memory register.Register under random operations, restarts and
 // crashes.
-func TestStoreIsARegister(t *testing.T) {
+func TestAcceptorMatchesRegisterModel(t *testing.T) {
 	worlds := uint64(60)
 	if testing.Short() {
 		worlds = 15
@@ -699,7 +699,7 @@ func TestStoreIsARegister(t *testing.T) {
 func runRegisterModel(t *testing.T, seed uint64) {
 	rng := rand.New(rand.NewPCG(seed, 7))
 	fs := vfs.NewCrashableMem()
-	s := openLinear(t, fs)
+	s := openLinearizable(t, fs)
 	keys := []Key{key("a", ""), key("a", "1"), key("b", "")}
 	registers := make([]register.Register[causal.State], len(keys))
 	attested := uint64(0)
@@ -745,7 +745,7 @@ func runRegisterModel(t *testing.T, seed uint64) {
 			s = open(t, fs)
 		case p < 96: // any state that was reported must survive a crash
 			for i, k := range keys {
-				same(step, "before a crash", i, s.look(t, k),
+				same(step, "before a crash", i, s.queryRegister(t, k),
 					register.Answer[causal.State]{Granted: true, Register: registers[i]})
 			}
 			clone := fs.CrashClone(vfs.CrashCloneCfg{UnsyncedDataPercent: rng.IntN(100), RNG: rng})
@@ -753,7 +753,7 @@ func runRegisterModel(t *testing.T, seed uint64) {
 			fs = clone
 			s = open(t, fs)
 		}
-		same(step, "look", i, s.look(t, k), register.Answer[causal.State]{Granted: true, Register: *r})
+		same(step, "look", i, s.queryRegister(t, k), register.Answer[causal.State]{Granted: true, Register: *r})
 	}
 	s.storedPromises(t)
 	s.checkTrees(t)
@@ -761,8 +761,8 @@ func runRegisterModel(t *testing.T, seed uint64) {
 }
 
 // Reads flag a version that was stored without a vote, whether it is cached or has been evicted.
-func TestLateIsReported(t *testing.T) {
-	s, k := openLinear(t, vfs.NewMem()), key("p", "")
+func TestStoredWithoutVoteIsReported(t *testing.T) {
+	s, k := openLinearizable(t, vfs.NewMem()), key("p", "")
 	want := func(late bool) {
 		t.Helper()
 		for range 2 { // from the disk, and from memory

@@ -23,8 +23,8 @@ func (s *testStore) setWatermarks(t testing.TB, k Key, floor, level causal.HLC, 
 	return c
 }
 
-// later advances the clock by d and returns a new timestamp.
-func (s *testStore) later(t testing.TB, d time.Duration) causal.HLC {
+// advanceClock advances the clock by d and returns a new timestamp.
+func (s *testStore) advanceClock(t testing.TB, d time.Duration) causal.HLC {
 	t.Helper()
 	s.time.advance(d)
 	h, err := s.clock.Now()
@@ -72,7 +72,7 @@ func TestCorruptWatermarks(t *testing.T) {
 	s := open(t, fs)
 	k := key("a", "")
 	c := s.setWatermarks(t, k, 20, 10, false)
-	s.raw(t, watermarkKey(testBits, c), []byte("x"))
+	s.setRaw(t, watermarkKey(testBits, c), []byte("x"))
 	mustClose(t, s)
 	s = open(t, fs)
 	if got, want := s.WatermarkStore().All(), (Watermarks{Group: 3, Partition: c.Partition,
@@ -83,11 +83,11 @@ func TestCorruptWatermarks(t *testing.T) {
 
 // A version below the GC threshold may have been purged, so it is accepted only from a sender whose
 // low watermark has reached the threshold. In that case, this replica must have lost the version.
-func TestPurgeLevelDenies(t *testing.T) {
+func TestGCThresholdRejectsOldVersions(t *testing.T) {
 	s := open(t, vfs.NewMem())
 	k := key("a", "")
-	old := s.foreign(t, "old")
-	level := s.later(t, time.Hour)
+	old := s.remoteState(t, "old")
+	level := s.advanceClock(t, time.Hour)
 	s.setWatermarks(t, k, level+1, level, false)
 	s.merge(t, MergeRequest{Key: k, State: old, Group: 3, Sync: true})
 	wantValues(t, s.get(t, k), "")
@@ -113,12 +113,12 @@ func TestClosedTimestampRejectsNewWrites(t *testing.T) {
 	fs := vfs.NewMem()
 	s := open(t, fs)
 	k := key("a", "")
-	held, late := s.foreign(t, "held"), s.foreign(t, "late")
+	held, late := s.remoteState(t, "held"), s.remoteState(t, "late")
 	fresh := func(state causal.State) MergeRequest {
 		return MergeRequest{Key: k, State: state, Group: 3, NewWriteTimestamp: state.Versions[0].Dot.HLC, Sync: true}
 	}
 	s.merge(t, fresh(held))
-	at := s.later(t, time.Second)
+	at := s.advanceClock(t, time.Second)
 	must(t, s.WatermarkStore().CloseTimestamp(context.Background(), at))
 	for range 2 {
 		s.merge(t, fresh(held)) // a duplicate of a stored write is accepted
@@ -132,7 +132,7 @@ func TestClosedTimestampRejectsNewWrites(t *testing.T) {
 		s = open(t, fs)
 		s.time.advance(time.Hour)
 	}
-	s.merge(t, fresh(s.foreign(t, "new")))
+	s.merge(t, fresh(s.remoteState(t, "new")))
 	wantValues(t, s.get(t, k), "held,new")
 	repair := fresh(late)
 	repair.NewWriteTimestamp = 0
@@ -147,7 +147,7 @@ func TestClosedTimestampRejectsNewWrites(t *testing.T) {
 func TestPutAboveClosedTimestamp(t *testing.T) {
 	s := open(t, vfs.NewMem())
 	k := key("a", "")
-	at := s.later(t, 0) + 1000
+	at := s.advanceClock(t, 0) + 1000
 	must(t, s.WatermarkStore().CloseTimestamp(context.Background(), at))
 	s.setWatermarks(t, k, 50, 40, false)
 	put := PutRequest{Key: k, Write: s.write("x"), Sync: true, Group: 3}
@@ -205,12 +205,12 @@ func TestPurge(t *testing.T) {
 	if got := s.purge(t); got != (PurgeStats{}) {
 		t.Fatalf("purged without a claim: %+v", got)
 	}
-	level := s.later(t, 30*time.Second)
+	level := s.advanceClock(t, 30*time.Second)
 	s.setWatermarks(t, deleted, level, level, false)
 	if got := s.purge(t); got.Items != 0 {
 		t.Fatalf("purged within the margin: %+v", got)
 	}
-	level = s.later(t, time.Hour)
+	level = s.advanceClock(t, time.Hour)
 	s.setWatermarks(t, deleted, level, level, true)
 	if got := s.purge(t); got.Items != 0 {
 		t.Fatalf("purged while rebuilding: %+v", got)
@@ -229,7 +229,7 @@ func TestPurge(t *testing.T) {
 	}
 	hints, err := s.HintStore().List(node(9), nil, 10)
 	must(t, err)
-	_, err = s.SettleHint(context.Background(), hints[0], s.get(t, owed).Digest(), false)
+	_, err = s.AckHint(context.Background(), hints[0], s.get(t, owed).Digest(), false)
 	must(t, err)
 	s.checkTrees(t)
 	mustClose(t, s)
@@ -251,7 +251,7 @@ func TestPurgedTombstoneIsNotReimported(t *testing.T) {
 	s.put(t, k, s.write("1"))
 	s.delete(t, k)
 	theirs := s.get(t, k)
-	level := s.later(t, time.Hour)
+	level := s.advanceClock(t, time.Hour)
 	s.setWatermarks(t, k, level, level, false)
 	if got := s.purge(t); got.RemovedItems != 1 {
 		t.Fatalf("got %+v", got)
@@ -269,7 +269,7 @@ func TestHintsUpTo(t *testing.T) {
 	s := open(t, vfs.NewMem())
 	early, late := key("early", ""), key("late", "")
 	s.put(t, early, s.write("x"), node(9))
-	between := s.later(t, time.Second)
+	between := s.advanceClock(t, time.Second)
 	s.time.advance(time.Second)
 	s.put(t, late, s.write("y"), node(9))
 	found := func(h causal.HLC, want func(uint64, uint64) bool) (tokens []uint64) {
@@ -281,7 +281,7 @@ func TestHintsUpTo(t *testing.T) {
 	if got := found(between, all); !slices.Equal(got, []uint64{early.Token}) {
 		t.Fatalf("%x", got)
 	}
-	if got := found(s.later(t, time.Second), all); len(got) != 2 {
+	if got := found(s.advanceClock(t, time.Second), all); len(got) != 2 {
 		t.Fatalf("%x", got)
 	}
 	if got := found(between, func(_, token uint64) bool { return token != early.Token }); len(got) != 0 {

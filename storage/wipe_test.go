@@ -29,7 +29,7 @@ func filledDirectory(t *testing.T, fs vfs.FS) NodeID {
 
 // A crash at any step of Wipe leaves either all of the old node's data or an empty store for a new
 // node.
-func TestEmptyCrashes(t *testing.T) {
+func TestCrashDuringWipe(t *testing.T) {
 	mem := vfs.NewCrashableMem()
 	id := filledDirectory(t, mem)
 	var mu sync.Mutex
@@ -74,7 +74,7 @@ func TestEmptyCrashes(t *testing.T) {
 }
 
 // Wipe does not modify a directory that belongs to another node or is in use.
-func TestEmptyRefuses(t *testing.T) {
+func TestWipeRejectsWrongOrOpenDirectory(t *testing.T) {
 	fs := vfs.NewMem()
 	id := filledDirectory(t, fs)
 	if err := Wipe(fs, "/data/node", node(1)); err == nil || !strings.Contains(err.Error(), "nothing was deleted") {

@@ -11,7 +11,7 @@ import (
 	"github.com/starling-db/starling/ring"
 )
 
-func logsOf(members ...ring.NodeID) *logPositions {
+func logPositionsFor(members ...ring.NodeID) *logPositions {
 	l := newLogPositions()
 	l.markAllUnconfirmed(0, members)
 	return l
@@ -36,8 +36,8 @@ func TestLogPositionsDetectRollback(t *testing.T) {
 	}
 	found, sound := 0, 0
 	for range 200 {
-		at := logsOf(self) // the peer's view
-		now := disk{log: 10, known: encoded(logsOf(peer))}
+		at := logPositionsFor(self) // the peer's view
+		now := disk{log: 10, known: encoded(logPositionsFor(peer))}
 		old := now
 		highest := uint64(0) // highest position recorded by the peer
 		for process := uint64(1); process < 20; process++ {
@@ -45,7 +45,7 @@ func TestLogPositionsDetectRollback(t *testing.T) {
 			if err != nil {
 				t.Fatal(err)
 			}
-			own := logsOf()
+			own := logPositionsFor()
 			own.byNode = by
 			opened := now.log
 			own.markAllUnconfirmed(opened, []ring.NodeID{peer})
@@ -90,7 +90,7 @@ func TestLogPositionsDetectRollback(t *testing.T) {
 func TestLogPositionsEncoding(t *testing.T) {
 	rng := rand.New(rand.NewPCG(1, 2))
 	nobody := func(ring.NodeID) bool { return false }
-	l := logsOf(ring.NodeID{1}, ring.NodeID{2}, ring.NodeID{3})
+	l := logPositionsFor(ring.NodeID{1}, ring.NodeID{2}, ring.NodeID{3})
 	for range 1000 {
 		id := ring.NodeID{byte(1 + rng.IntN(9))}
 		l.record(id, rng.Uint64N(9), rng.Uint64N(1000), nobody)

@@ -10,7 +10,7 @@ import (
 )
 
 func TestClientAtReachesOnlyItsSide(t *testing.T) {
-	waits(t)
+	longParallelTest(t)
 	cluster := clienttest.Start(t, clienttest.Options{})
 	owners := cluster.Owners(bucket, key.Partition)
 	minority := cluster.ClientAt(owners[2])
@@ -25,14 +25,14 @@ func TestClientAtReachesOnlyItsSide(t *testing.T) {
 		mustGet(t, minority, "minority", client.R(client.One))
 		mustGet(t, majority, "majority")
 	}
-	if _, err := minority.Get(within(t), bucket, key, client.Strict()); !errors.Is(err, client.ErrQuorum) {
+	if _, err := minority.Get(timeoutContext(t), bucket, key, client.Strict()); !errors.Is(err, client.ErrQuorum) {
 		t.Errorf("got %v for a quorum read on the minority side, want ErrQuorum", err)
 	}
 
 	cluster.Heal()
 	cluster.Settle()
 	cluster.Stop(owners[2])
-	for ctx := within(t); ; time.Sleep(10 * time.Millisecond) {
+	for ctx := timeoutContext(t); ; time.Sleep(10 * time.Millisecond) {
 		_, err := minority.Get(ctx, bucket, key)
 		if err == nil {
 			break

@@ -22,16 +22,16 @@ const bucket = "default"
 
 var key = client.NewKey("cart:42", "")
 
-// within returns a context whose timeout is long enough for a heavily loaded machine.
-func within(t *testing.T) context.Context {
+// timeoutContext returns a context whose timeout is long enough for a heavily loaded machine.
+func timeoutContext(t *testing.T) context.Context {
 	t.Helper()
 	ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
 	t.Cleanup(cancel)
 	return ctx
 }
 
-// waits marks a test as long and runs it in parallel. It is for tests that are mostly idle.
-func waits(t *testing.T) {
+// longParallelTest marks a test as long and runs it in parallel. It is for tests that are mostly idle.
+func longParallelTest(t *testing.T) {
 	t.Helper()
 	long.Test(t)
 	t.Parallel()
@@ -45,7 +45,7 @@ func put(t *testing.T, c *client.Client, value string, opts ...client.CallOption
 	if err != nil {
 		t.Fatal(err)
 	}
-	ctx := within(t)
+	ctx := timeoutContext(t)
 	for {
 		w, err := c.Put(ctx, bucket, key, []byte(value), append(opts, client.WithRequestID(id))...)
 		if err == nil {
@@ -61,7 +61,7 @@ func put(t *testing.T, c *client.Client, value string, opts ...client.CallOption
 // mustGet fails the test unless want is the item's only value.
 func mustGet(t *testing.T, c *client.Client, want string, opts ...client.CallOption) {
 	t.Helper()
-	ctx := within(t)
+	ctx := timeoutContext(t)
 	r, err := c.Get(ctx, bucket, key, opts...)
 	for errors.Is(err, client.ErrQuorum) && ctx.Err() == nil { // as in put
 		time.Sleep(10 * time.Millisecond)
@@ -78,14 +78,14 @@ func mustGet(t *testing.T, c *client.Client, want string, opts ...client.CallOpt
 // When every node is isolated, a strict write is rejected without being applied, and the error
 // reports the replica counts.
 func TestPartition(t *testing.T) {
-	waits(t)
+	longParallelTest(t)
 	cluster := clienttest.Start(t, clienttest.Options{})
 	c := cluster.Client()
 	first := put(t, c, "before", client.Strict())
 
 	cluster.Partition([]int{0}, []int{1}, []int{2})
 	cluster.Settle()
-	_, err := c.Put(within(t), bucket, key, []byte("lost"), client.Strict(), client.WithContext(first.Context))
+	_, err := c.Put(timeoutContext(t), bucket, key, []byte("lost"), client.Strict(), client.WithContext(first.Context))
 	var e *client.Error
 	if !errors.Is(err, client.ErrUnavailable) || errors.Is(err, client.ErrOutcomeUnknown) || !errors.As(err, &e) {
 		t.Fatalf("a strict put without a quorum: %v", err)
@@ -113,7 +113,7 @@ func TestKillAll(t *testing.T) {
 	for i := range cluster.Nodes() {
 		cluster.Kill(i)
 	}
-	ctx := within(t)
+	ctx := timeoutContext(t)
 	for { // the first calls may find their connections broken
 		_, err := c.Get(ctx, bucket, key, client.Timeout(2*time.Second))
 		if errors.Is(err, client.ErrConnect) {
@@ -133,7 +133,7 @@ func TestKillAll(t *testing.T) {
 // With one of three owners stopped and another killed, sloppy writes succeed through fallbacks. The
 // owners catch up after they restart.
 func TestStopAndKill(t *testing.T) {
-	waits(t)
+	longParallelTest(t)
 	cluster := clienttest.Start(t, clienttest.Options{Nodes: 5})
 	c := cluster.Client()
 	owners, others := cluster.Owners(bucket, key.Partition), cluster.Others(bucket, key.Partition)
@@ -167,7 +167,7 @@ func TestStopAndKill(t *testing.T) {
 
 // Delay applies to messages in both directions, until Heal is called.
 func TestDelay(t *testing.T) {
-	waits(t)
+	longParallelTest(t)
 	cluster := clienttest.Start(t, clienttest.Options{})
 	c := cluster.Client()
 	put(t, c, "one") // establish connections
@@ -184,7 +184,7 @@ func TestDelay(t *testing.T) {
 
 // Clusters can run in parallel without sharing data, and the test's own goroutines may outlive
 // them.
-func TestSideBySide(t *testing.T) {
+func TestParallelClusters(t *testing.T) {
 	outlives := make(chan struct{})
 	done := make(chan struct{})
 	t.Run("clusters", func(t *testing.T) {
@@ -209,7 +209,7 @@ func TestOpen(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	c, err := client.Open(within(t), cluster.Addrs())
+	c, err := client.Open(timeoutContext(t), cluster.Addrs())
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -238,17 +238,17 @@ func TestOpen(t *testing.T) {
 }
 
 // A test cluster behaves like a real one: it supports new buckets and large values.
-func TestItIsARealCluster(t *testing.T) {
+func TestLargeValueInNewBucket(t *testing.T) {
 	cluster := clienttest.Start(t, clienttest.Options{Nodes: 1})
 	c := cluster.Client()
-	if _, _, err := c.CreateBucket(within(t), client.Bucket{Name: "files", N: 1}); err != nil {
+	if _, _, err := c.CreateBucket(timeoutContext(t), client.Bucket{Name: "files", N: 1}); err != nil {
 		t.Fatal(err)
 	}
 	value := bytes.Repeat([]byte("x"), 1<<20)
-	if _, err := c.Put(within(t), "files", key, value); err != nil {
+	if _, err := c.Put(timeoutContext(t), "files", key, value); err != nil {
 		t.Fatal(err)
 	}
-	r, err := c.Get(within(t), "files", key)
+	r, err := c.Get(timeoutContext(t), "files", key)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -260,19 +260,19 @@ func TestItIsARealCluster(t *testing.T) {
 // A strict write fails because two owners have just died. No node has detected that yet, so the
 // write is sent to them and the error names them.
 func TestErrorsNameReplicas(t *testing.T) {
-	waits(t)
+	longParallelTest(t)
 	cluster := clienttest.Start(t, clienttest.Options{})
 	c := cluster.Client(client.MaxTries(1))
 	owners := cluster.Owners(bucket, key.Partition)
 	put(t, c, "one", client.W(client.All)) // all are connected
-	status, err := c.Status(within(t))
+	status, err := c.Status(timeoutContext(t))
 	if err != nil {
 		t.Fatal(err)
 	}
 	cluster.Kill(owners[1])
 	cluster.Kill(owners[2])
 	// The first writes may discover the failures. Later writes are then rejected up front.
-	_, err = c.Put(within(t), bucket, key, []byte("two"), client.Strict(), client.W(client.All),
+	_, err = c.Put(timeoutContext(t), bucket, key, []byte("two"), client.Strict(), client.W(client.All),
 		client.Timeout(5*time.Second))
 	var e *client.Error
 	if !errors.Is(err, client.ErrQuorum) || !errors.As(err, &e) || e.RequestID.IsZero() {

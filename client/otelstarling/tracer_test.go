@@ -241,7 +241,7 @@ func TestAttributes(t *testing.T) {
 }
 
 // The hooks are safe to call when the span is not recording.
-func TestNothingRecords(t *testing.T) {
+func TestNonRecordingSpans(t *testing.T) {
 	hooks := otelstarling.Tracer(noop.NewTracerProvider())
 	ctx := hooks.Begin(t.Context(), client.TracedCall{Op: "get", Bucket: "b"})
 	hooks.Attempt(ctx, client.TracedAttempt{Addr: "a:1"})

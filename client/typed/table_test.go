@@ -259,7 +259,7 @@ func TestDecodeErrors(t *testing.T) {
 }
 
 // At accepts binary partition keys and sort keys, unlike the methods that take a string.
-func TestKeysOfBytes(t *testing.T) {
+func TestBinaryKeys(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c, ctx := open(t), t.Context()
 		counts := typed.Table[int]{Client: c, Bucket: bucket}

@@ -80,7 +80,7 @@ func (w incompleteWalk) visit(g *Get, story string) {
 		return
 	}
 	w.seen[key] = true
-	if wrong := w.judge(g); wrong != "" {
+	if wrong := w.violatedInvariant(g); wrong != "" {
 		w.t.Fatal(story, " ", wrong)
 	}
 	for place, p := range g.replicas {
@@ -108,10 +108,10 @@ func (w incompleteWalk) visit(g *Get, story string) {
 	}
 }
 
-// judge describes any violated invariant. A get may miss the item only if, in each set, a majority
+// violatedInvariant describes any violated invariant. A get may miss the item only if, in each set, a majority
 // of the owners lack it or all holders have failed. It may fail only if some set has too few
 // replicas left, or no owner.
-func (w incompleteWalk) judge(g *Get) string {
+func (w incompleteWalk) violatedInvariant(g *Get) string {
 	mayMiss, mayLose := true, false
 	for _, side := range g.sets {
 		var left, owners, holders, lacking int

@@ -8,7 +8,7 @@ import "testing"
 func BenchmarkPut(b *testing.B) {
 	up := []bool{true, true, true, true, true, true}
 	benchmarkPut(b, "still", PutPlan{N: 3, W: 2, Up: up})
-	benchmarkPut(b, "moving", PutPlan{N: 4, OwnerSets: move{2, 1, 1}.sides(2, 2), Up: up})
+	benchmarkPut(b, "moving", PutPlan{N: 4, OwnerSets: jointOwners{2, 1, 1}.jointOwnerSets(2, 2), Up: up})
 }
 
 func benchmarkPut(b *testing.B, name string, plan PutPlan) {
@@ -32,7 +32,7 @@ func benchmarkPut(b *testing.B, name string, plan PutPlan) {
 
 func BenchmarkGet(b *testing.B) {
 	benchmarkGet(b, "still", GetPlan{N: 3, R: 2, NumCandidates: 3, NumOwners: 3})
-	benchmarkGet(b, "moving", GetPlan{NumCandidates: 4, NumOwners: 4, OwnerSets: move{2, 1, 1}.sides(2, 2)})
+	benchmarkGet(b, "moving", GetPlan{NumCandidates: 4, NumOwners: 4, OwnerSets: jointOwners{2, 1, 1}.jointOwnerSets(2, 2)})
 }
 
 func benchmarkGet(b *testing.B, name string, plan GetPlan) {

@@ -8,28 +8,28 @@ import (
 	"testing"
 )
 
-// centers lists the number of owners in each datacenter. Replica indexes are assigned
+// datacenterSizes lists the number of owners in each datacenter. Replica indexes are assigned
 // consecutively, one datacenter after another.
-type centers []int
+type datacenterSizes []int
 
-func (c centers) owners() (n int) {
+func (c datacenterSizes) owners() (n int) {
 	for _, size := range c {
 		n += size
 	}
 	return n
 }
 
-// side returns the owner set of datacenter d, with a quorum size of need.
-func (c centers) side(d, need int) OwnerSet {
+// ownerSet returns the owner set of datacenter d, with a quorum size of need.
+func (c datacenterSizes) ownerSet(d, need int) OwnerSet {
 	before := c[:d].owners()
 	return OwnerSet{N: c[d], QuorumSize: need, MinHolders: need,
 		Replicas: firstNReplicas(before+c[d]) &^ firstNReplicas(before)}
 }
 
-func (c centers) majority(d int) OwnerSet { return c.side(d, c[d]/2+1) }
+func (c datacenterSizes) majority(d int) OwnerSet { return c.ownerSet(d, c[d]/2+1) }
 
-// each returns the owner sets that require a majority in every datacenter.
-func (c centers) each() (sides []OwnerSet) {
+// eachQuorum returns the owner sets that require a majority in every datacenter.
+func (c datacenterSizes) eachQuorum() (sides []OwnerSet) {
 	for d := range c {
 		sides = append(sides, c.majority(d))
 	}
@@ -40,10 +40,10 @@ func (c centers) each() (sides []OwnerSet) {
 // four datacenters, at levels that cover one or all of them. A put succeeds if each covered
 // datacenter has its quorum, and fails if one cannot reach it. The error must name that datacenter.
 func TestPutInDatacentersExhaustive(t *testing.T) {
-	for _, c := range []centers{{3}, {1, 1}, {2, 2}, {3, 3}, {3, 2, 1}, {1, 1, 1, 1}} {
-		plans := [][]OwnerSet{c.each()}
+	for _, c := range []datacenterSizes{{3}, {1, 1}, {2, 2}, {3, 3}, {3, 2, 1}, {1, 1, 1, 1}} {
+		plans := [][]OwnerSet{c.eachQuorum()}
 		for d := range c {
-			plans = append(plans, []OwnerSet{c.majority(d)}, []OwnerSet{c.side(d, 1)})
+			plans = append(plans, []OwnerSet{c.majority(d)}, []OwnerSet{c.ownerSet(d, 1)})
 		}
 		for _, sides := range plans {
 			n := c.owners()
@@ -91,19 +91,19 @@ func checkPutIn(t *testing.T, n int, sides []OwnerSet, acked, failed ReplicaSet)
 	}
 }
 
-// meet reports whether every quorum of one request intersects every quorum of another.
-func meet(n int, a, b []OwnerSet) bool {
+// quorumsIntersect reports whether every quorum of one request intersects every quorum of another.
+func quorumsIntersect(n int, a, b []OwnerSet) bool {
 	for set := range firstNReplicas(n) + 1 {
-		if enoughOf(a, set) && enoughOf(b, firstNReplicas(n)&^set) {
+		if hasQuorumInEachSet(a, set) && hasQuorumInEachSet(b, firstNReplicas(n)&^set) {
 			return false
 		}
 	}
 	return true
 }
 
-// TestNothingIsMissedInDatacenters checks, for all consistency levels, that a read observes every
+// TestDatacenterReadsSeeIntersectingWrites checks, for all consistency levels, that a read observes every
 // earlier write or read whose quorum must intersect its own.
-func TestNothingIsMissedInDatacenters(t *testing.T) {
+func TestDatacenterReadsSeeIntersectingWrites(t *testing.T) {
 	seeds := uint64(20000)
 	if testing.Short() {
 		seeds /= 10
@@ -111,26 +111,26 @@ func TestNothingIsMissedInDatacenters(t *testing.T) {
 	done, promised := 0, 0
 	for seed := range seeds {
 		rng := rand.New(rand.NewPCG(seed, 11))
-		c := make(centers, 1+rng.IntN(3))
+		c := make(datacenterSizes, 1+rng.IntN(3))
 		for d := range c {
 			c[d] = 1 + rng.IntN(3)
 		}
 		n := c.owners()
-		w := &moveWorld{t: t, rng: rng, seed: seed, move: move{both: n}, holds: make([]ReplicaSet, n), failing: 2 + rng.IntN(10)}
+		w := &rebalanceSim{t: t, rng: rng, seed: seed, move: jointOwners{both: n}, holds: make([]ReplicaSet, n), failing: 2 + rng.IntN(10)}
 		type seen struct {
 			writes ReplicaSet
 			by     []OwnerSet
 		}
 		var past []seen
 		for write := range 6 {
-			level := c.level(rng)
+			level := c.randomLevel(rng)
 			w.promised = 0
 			if w.put(write, level); w.promised != 0 {
 				past = append(past, seen{w.promised, level})
 			}
-			w.promised, level = 0, c.level(rng)
+			w.promised, level = 0, c.randomLevel(rng)
 			for _, s := range past {
-				if meet(n, s.by, level) {
+				if quorumsIntersect(n, s.by, level) {
 					w.promised |= s.writes
 					promised++
 				}
@@ -148,13 +148,13 @@ func TestNothingIsMissedInDatacenters(t *testing.T) {
 	}
 }
 
-// level returns the owner sets of a random datacenter-aware consistency level.
-func (c centers) level(rng *rand.Rand) []OwnerSet {
+// randomLevel returns the owner sets of a random datacenter-aware consistency level.
+func (c datacenterSizes) randomLevel(rng *rand.Rand) []OwnerSet {
 	switch d := rng.IntN(len(c)); rng.IntN(4) {
 	case 0:
-		return []OwnerSet{c.side(d, 1)}
+		return []OwnerSet{c.ownerSet(d, 1)}
 	case 1:
-		return c.each()
+		return c.eachQuorum()
 	default:
 		return []OwnerSet{c.majority(d)}
 	}
@@ -162,7 +162,7 @@ func (c centers) level(rng *rand.Rand) []OwnerSet {
 
 // TestWhichLevelsIntersect checks "Consistency across datacenters" in docs/concepts/guarantees.md.
 func TestWhichLevelsIntersect(t *testing.T) {
-	for _, c := range []centers{{3, 3}, {2, 2}, {3, 2}, {1, 3}, {2, 2, 2}} {
+	for _, c := range []datacenterSizes{{3, 3}, {2, 2}, {3, 2}, {1, 3}, {2, 2, 2}} {
 		n := c.owners()
 		quorum := []OwnerSet{{N: n, QuorumSize: n/2 + 1, Replicas: firstNReplicas(n)}}
 		for name, p := range map[string]struct {
@@ -171,14 +171,14 @@ func TestWhichLevelsIntersect(t *testing.T) {
 		}{
 			"local_quorum, local_quorum there":     {[]OwnerSet{c.majority(0)}, []OwnerSet{c.majority(0)}, true},
 			"local_quorum, local_quorum elsewhere": {[]OwnerSet{c.majority(0)}, []OwnerSet{c.majority(1)}, false},
-			"each_quorum, local_quorum":            {c.each(), []OwnerSet{c.majority(1)}, true},
-			"local_quorum, each_quorum":            {[]OwnerSet{c.majority(0)}, c.each(), true},
-			"each_quorum, each_quorum":             {c.each(), c.each(), true},
-			"each_quorum, quorum":                  {c.each(), quorum, true},
-			"quorum, each_quorum":                  {quorum, c.each(), true},
-			"local_quorum, quorum":                 {[]OwnerSet{c.majority(0)}, quorum, slices.Equal(c, centers{2, 2})}, // 2 of 4 and 3 of 4
+			"each_quorum, local_quorum":            {c.eachQuorum(), []OwnerSet{c.majority(1)}, true},
+			"local_quorum, each_quorum":            {[]OwnerSet{c.majority(0)}, c.eachQuorum(), true},
+			"each_quorum, each_quorum":             {c.eachQuorum(), c.eachQuorum(), true},
+			"each_quorum, quorum":                  {c.eachQuorum(), quorum, true},
+			"quorum, each_quorum":                  {quorum, c.eachQuorum(), true},
+			"local_quorum, quorum":                 {[]OwnerSet{c.majority(0)}, quorum, slices.Equal(c, datacenterSizes{2, 2})}, // 2 of 4 and 3 of 4
 		} {
-			if got := meet(n, p.w, p.r); got != p.want {
+			if got := quorumsIntersect(n, p.w, p.r); got != p.want {
 				t.Error(fmt.Sprint(c, ": ", name, ": meet ", got))
 			}
 		}

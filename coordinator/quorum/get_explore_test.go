@@ -11,13 +11,13 @@ import (
 
 // getBounds limits the state space of one exploration.
 type getBounds struct {
-	n        int
-	digests  int  // maximum number of distinct digests at one time
-	late     int  // reads that may be late
-	failures int  // reads and write-backs that may fail
-	after    bool // continue exploring after the verdict
-	odd      bool // include unsolicited states, and replies between Conflict and write-back
-	plain    bool // disable the state reduction of keyOfGet
+	n             int
+	digests       int  // maximum number of distinct digests at one time
+	late          int  // reads that may be late
+	failures      int  // reads and write-backs that may fail
+	after         bool // continue exploring after the verdict
+	unusualEvents bool // include unsolicited states, and replies between Conflict and write-back
+	noReduction   bool // disable the state reduction of keyOfGet
 }
 
 // TestGetExhaustive explores, within bounds, every order of answers, failures, timeouts and
@@ -37,27 +37,27 @@ type getBounds struct {
 // and fewer faults. With -short, the longer explorations are skipped.
 func TestGetExhaustive(t *testing.T) {
 	bounds := []getBounds{
-		{n: 1, digests: 2, late: all, failures: all, after: true, odd: true, plain: true},
-		{n: 2, digests: 2, late: all, failures: all, after: true, odd: true, plain: true},
-		{n: 3, digests: 3, late: all, failures: all, after: true, odd: true, plain: true},
-		{n: 4, digests: 2, late: all, failures: all, after: true},
-		{n: 5, digests: 2, late: 0, failures: all, after: true},
+		{n: 1, digests: 2, late: unlimited, failures: unlimited, after: true, unusualEvents: true, noReduction: true},
+		{n: 2, digests: 2, late: unlimited, failures: unlimited, after: true, unusualEvents: true, noReduction: true},
+		{n: 3, digests: 3, late: unlimited, failures: unlimited, after: true, unusualEvents: true, noReduction: true},
+		{n: 4, digests: 2, late: unlimited, failures: unlimited, after: true},
+		{n: 5, digests: 2, late: 0, failures: unlimited, after: true},
 	}
 	switch {
 	case *exhaustive:
 		bounds = []getBounds{
-			{n: 4, digests: 4, late: all, failures: all, after: true, odd: true},
-			{n: 4, digests: 2, late: all, failures: all, after: true, plain: true},
-			{n: 5, digests: 2, late: all, failures: all, after: true},
+			{n: 4, digests: 4, late: unlimited, failures: unlimited, after: true, unusualEvents: true},
+			{n: 4, digests: 2, late: unlimited, failures: unlimited, after: true, noReduction: true},
+			{n: 5, digests: 2, late: unlimited, failures: unlimited, after: true},
 			{n: 5, digests: 3, late: 1, failures: 1, after: true},
-			{n: 5, digests: 3, late: 0, failures: all, after: true},
+			{n: 5, digests: 3, late: 0, failures: unlimited, after: true},
 			{n: 5, digests: 5, late: 0, failures: 0, after: true},
 		}
 	case testing.Short():
 		bounds[3].late = 0
 	default:
 		bounds = append(bounds,
-			getBounds{n: 4, digests: 3, late: all, failures: all, after: true},
+			getBounds{n: 4, digests: 3, late: unlimited, failures: unlimited, after: true},
 			getBounds{n: 5, digests: 2, late: 2, failures: 1, after: true},
 		)
 	}
@@ -77,13 +77,13 @@ func TestGetExhaustive(t *testing.T) {
 	}
 }
 
-// all is an unlimited fault budget: every read may be late, and every read and write-back may fail.
-const all = 1 << 10
+// unlimited is an unlimited fault budget: every read may be late, and every read and write-back may fail.
+const unlimited = 1 << 10
 
-// one decrements a fault budget, unless it is unlimited.
-func one(left int) int {
-	if left == all {
-		return all
+// spendBudget decrements a fault budget, unless it is unlimited.
+func spendBudget(left int) int {
+	if left == unlimited {
+		return unlimited
 	}
 	return left - 1
 }
@@ -91,7 +91,7 @@ func one(left int) int {
 func exploreGet(t *testing.T, b getBounds, plan GetPlan) int {
 	t.Helper()
 	count, refused := plan.ShouldReject()
-	want := (getHistory{plan: plan}).count(make([]placeFacts, plan.NumCandidates))
+	want := (getHistory{plan: plan}).count(make([]replicaFacts, plan.NumCandidates))
 	if count != want || refused != (want.Live < want.Required) {
 		t.Fatalf("%+v: refusal %+v, %v", plan, count, refused)
 	}
@@ -114,7 +114,7 @@ func checkStart(t *testing.T, plan GetPlan, actions []Action) {
 	cost := func(set ReplicaSet) int {
 		owners := set & firstNReplicas(plan.NumOwners)
 		cost := bits.OnesCount64(uint64(set)) + 100*bits.OnesCount64(uint64(set&^owners))
-		for _, s := range plan.specSides() {
+		for _, s := range plan.specOwnerSets() {
 			cost += 10000 * max(0, s.QuorumSize-bits.OnesCount64(uint64(owners&s.Replicas)))
 		}
 		return cost
@@ -127,14 +127,14 @@ func checkStart(t *testing.T, plan GetPlan, actions []Action) {
 		asked = asked.With(a.Replica)
 	}
 	for set := range ReplicaSet(1) << plan.NumCandidates {
-		if enoughOf(plan.specSides(), set) && cost(set) < cost(asked) || !enoughOf(plan.specSides(), asked) {
+		if hasQuorumInEachSet(plan.specOwnerSets(), set) && cost(set) < cost(asked) || !hasQuorumInEachSet(plan.specOwnerSets(), asked) {
 			t.Fatalf("%+v: start %v, but %b will do", plan, actions, set)
 		}
 	}
 }
 
-// specSides returns the plan's owner sets, or the single implicit set if it lists none.
-func (p GetPlan) specSides() []OwnerSet {
+// specOwnerSets returns the plan's owner sets, or the single implicit set if it lists none.
+func (p GetPlan) specOwnerSets() []OwnerSet {
 	if p.OwnerSets != nil {
 		return p.OwnerSets
 	}
@@ -151,7 +151,7 @@ type getExplorer struct {
 // the get and of the model.
 type getKey struct {
 	places         [5]getReplica
-	facts          [5]placeFacts
+	facts          [5]replicaFacts
 	state          specState
 	late, failures int
 }
@@ -159,7 +159,7 @@ type getKey struct {
 // keyOfGet reduces the state space by clearing fields that can no longer affect behavior: a failed
 // replica's last reply, the kind of a read that is no longer in flight, substitutions once there is
 // a verdict, and digests once there is a result.
-func keyOfGet(g *Get, state specState, facts []placeFacts) getKey {
+func keyOfGet(g *Get, state specState, facts []replicaFacts) getKey {
 	k := getKey{state: state}
 	copy(k.places[:], g.replicas)
 	copy(k.facts[:], facts)
@@ -185,7 +185,7 @@ func keyOfGet(g *Get, state specState, facts []placeFacts) getKey {
 func (e *getExplorer) visit(g *Get, h getHistory, late, failures int) bool {
 	facts := h.facts()
 	key := keyOfGet(g, h.state, facts)
-	if e.bounds.plain {
+	if e.bounds.noReduction {
 		key = getKey{state: h.state}
 		copy(key.places[:], g.replicas)
 		copy(key.facts[:], facts)
@@ -203,7 +203,7 @@ func (e *getExplorer) visit(g *Get, h getHistory, late, failures int) bool {
 		// If too few replicas remain to hold the merged state, the get reports failure only after
 		// it has computed that state and sent it to the reachable ones.
 		early := g.Verdict() == Conflict && !g.WriteBackStarted() || g.Verdict() == ReadPending &&
-			h.plan.needsAJoin(facts)
+			h.plan.needsImpossibleWriteBack(facts)
 		if lost := g.Verdict() == ReadFailed; lost == winnable && !early {
 			e.t.Fatalf("%v: verdict %v, but can it still succeed: %v", h, g.Verdict(), winnable)
 		}
@@ -213,21 +213,21 @@ func (e *getExplorer) visit(g *Get, h getHistory, late, failures int) bool {
 }
 
 // next returns the events that are possible in this state.
-func (e *getExplorer) next(h getHistory, facts []placeFacts, late, failures int) []getEvent {
+func (e *getExplorer) next(h getHistory, facts []replicaFacts, late, failures int) []getEvent {
 	var events []getEvent
 	if h.state.verdict == Conflict && !h.state.joined {
-		for _, d := range e.held(h, facts, len(facts)+1) { // the last is a digest that no replica holds
+		for _, d := range e.candidateDigests(h, facts, len(facts)+1) { // the last is a digest that no replica holds
 			events = append(events, getEvent{kind: "join", digest: d})
 		}
-		if !e.bounds.odd {
+		if !e.bounds.unusualEvents {
 			return events
 		}
 	}
 	for place, f := range facts {
-		if f.reading || e.bounds.odd && !f.asked {
-			for _, d := range e.held(h, facts, e.bounds.digests) {
+		if f.reading || e.bounds.unusualEvents && !f.asked {
+			for _, d := range e.candidateDigests(h, facts, e.bounds.digests) {
 				events = append(events, getEvent{kind: "replied", place: place, full: f.kind == ReadFull, digest: d})
-				if e.bounds.odd && f.kind == ReadDigest {
+				if e.bounds.unusualEvents && f.kind == ReadDigest {
 					events = append(events, getEvent{kind: "replied", place: place, full: true, digest: d})
 				}
 			}
@@ -248,11 +248,11 @@ func (e *getExplorer) next(h getHistory, facts []placeFacts, late, failures int)
 	return events
 }
 
-// held returns the digests to explore: those of the counted replies or of the result, plus a new
+// candidateDigests returns the digests to explore: those of the counted replies or of the result, plus a new
 // one if the bound allows. Digests are only compared for equality, so one new digest represents all
 // others. The exception is the empty digest in plans with fallbacks, which is included for as long
 // as it can affect the verdict.
-func (e *getExplorer) held(h getHistory, facts []placeFacts, bound int) []causal.Digest {
+func (e *getExplorer) candidateDigests(h getHistory, facts []replicaFacts, bound int) []causal.Digest {
 	state := h.state
 	var digests []causal.Digest
 	if state.hasResult() {
@@ -279,7 +279,7 @@ func (e *getExplorer) held(h getHistory, facts []placeFacts, bound int) []causal
 
 func digest(d int) causal.Digest { return causal.Digest{byte(d + 1)} }
 
-func (e *getExplorer) step(g *Get, h getHistory, facts []placeFacts, ev getEvent, late, failures int) bool {
+func (e *getExplorer) step(g *Get, h getHistory, facts []replicaFacts, ev getEvent, late, failures int) bool {
 	next := *g
 	next.replicas = slices.Clone(g.replicas)
 	switch ev.kind {
@@ -287,32 +287,32 @@ func (e *getExplorer) step(g *Get, h getHistory, facts []placeFacts, ev getEvent
 		ev.actions = next.RecordReply(ev.place, ev.full, ev.digest)
 	case "slow":
 		ev.actions = next.MarkSlow(ev.place)
-		late = one(late)
+		late = spendBudget(late)
 	case "fail":
 		ev.actions = next.MarkReadFailed(ev.place)
-		failures = one(failures)
+		failures = spendBudget(failures)
 	case "join":
 		ev.actions = next.StartWriteBack(ev.digest)
 	case "wrote":
 		ev.actions = next.MarkWriteBackAcked(ev.place)
 	case "write failed":
 		ev.actions = next.MarkWriteBackFailed(ev.place)
-		failures = one(failures)
+		failures = spendBudget(failures)
 	}
-	after := h.and(ev)
+	after := h.withEvent(ev)
 	checkActions(e.t, after, facts, ev)
 	return e.visit(&next, after, late, failures)
 }
 
 // check compares the get's observable state with the model.
-func (e *getExplorer) check(g *Get, h getHistory, facts []placeFacts) {
+func (e *getExplorer) check(g *Get, h getHistory, facts []replicaFacts) {
 	if g.Verdict() != h.state.verdict || g.WriteBackStarted() != h.state.joined {
 		e.t.Fatalf("%v: %v, joined %v, want %+v", h, g.Verdict(), g.WriteBackStarted(), h.state)
 	}
 	if count := h.count(facts); g.WorstSetProgress() != count {
 		e.t.Fatalf("%v: %+v, want %+v", h, g.WorstSetProgress(), count)
 	}
-	if behind := h.behind(facts); !slices.Equal(g.StaleReplicas(), behind) {
+	if behind := h.specStaleReplicas(facts); !slices.Equal(g.StaleReplicas(), behind) {
 		e.t.Fatalf("%v: behind %v, want %v", h, g.StaleReplicas(), behind)
 	}
 	reading, writing := 0, 0
@@ -338,7 +338,7 @@ func (e *getExplorer) check(g *Get, h getHistory, facts []placeFacts) {
 }
 
 // checkIdle checks that events for which the get is not waiting have no effect.
-func (e *getExplorer) checkIdle(g *Get, h getHistory, facts []placeFacts) {
+func (e *getExplorer) checkIdle(g *Get, h getHistory, facts []replicaFacts) {
 	before := slices.Clone(g.replicas)
 	verdict := g.Verdict()
 	for place := -1; place <= len(facts); place++ {
@@ -368,7 +368,7 @@ func (e *getExplorer) checkIdle(g *Get, h getHistory, facts []placeFacts) {
 }
 
 // checkActions validates the actions that ev triggered, given the replica states before it.
-func checkActions(t *testing.T, h getHistory, before []placeFacts, ev getEvent) {
+func checkActions(t *testing.T, h getHistory, before []replicaFacts, ev getEvent) {
 	t.Helper()
 	var fresh ReplicaSet
 	facts := slices.Clone(before)
@@ -385,17 +385,17 @@ func checkActions(t *testing.T, h getHistory, before []placeFacts, ev getEvent) 
 			ok = false
 		case f.asked: // a second read must fetch the full state for a digest that still lacks one
 			now := h.facts()
-			ok = ok && a.Kind == ReadFull && (f.answered || a.Replica == ev.place) && enoughOf(h.plan.specSides(), votesOf(now))
-			ok = ok && !slices.ContainsFunc(now, func(o placeFacts) bool {
+			ok = ok && a.Kind == ReadFull && (f.answered || a.Replica == ev.place) && hasQuorumInEachSet(h.plan.specOwnerSets(), votesOf(now))
+			ok = ok && !slices.ContainsFunc(now, func(o replicaFacts) bool {
 				return o.votes() && o.full && o.digest == now[a.Replica].digest
 			})
 		default:
 			replaces := (ev.kind == "fail" || ev.kind == "slow") && !before[ev.place].replaced
-			first := slices.IndexFunc(facts, func(f placeFacts) bool { return !f.asked })
-			if next := h.plan.nextFor(ev.place, fresh, facts); replaces && next >= 0 {
+			first := slices.IndexFunc(facts, func(f replicaFacts) bool { return !f.asked })
+			if next := h.plan.specSubstitute(ev.place, fresh, facts); replaces && next >= 0 {
 				first = next
 			}
-			ok = ok && a.Replica == first && (replaces || h.plan.hollow(h.facts()))
+			ok = ok && a.Replica == first && (replaces || h.plan.specAbsenceUnconfirmed(h.facts()))
 			fresh = fresh.With(a.Replica)
 			f.asked = true
 		}
@@ -407,19 +407,19 @@ func checkActions(t *testing.T, h getHistory, before []placeFacts, ev getEvent) 
 		checkJoin(t, h, before, ev)
 	}
 	must := ev.kind == "fail" && !before[ev.place].replaced || ev.kind == "slow" && !before[ev.place].replaced && len(ev.actions) == 0
-	if must && h.state.verdict == ReadPending && h.plan.nextFor(ev.place, fresh, before) >= 0 {
+	if must && h.state.verdict == ReadPending && h.plan.specSubstitute(ev.place, fresh, before) >= 0 {
 		t.Fatalf("%v: nobody replaces place %d", h, ev.place)
 	}
 }
 
-// nextFor returns the replica to read instead of place, or -1 if there is none. It considers only
+// specSubstitute returns the replica to read instead of place, or -1 if there is none. It considers only
 // owner sets that have no member in fresh. It prefers owners to fallbacks, then replicas in more of
 // those sets, then the lowest index.
-func (p GetPlan) nextFor(place int, fresh ReplicaSet, facts []placeFacts) int {
+func (p GetPlan) specSubstitute(place int, fresh ReplicaSet, facts []replicaFacts) int {
 	best, most := -1, 0
 	for i, f := range facts {
 		worth := 0
-		for _, s := range p.specSides() {
+		for _, s := range p.specOwnerSets() {
 			if s.Replicas.Has(place) && s.Replicas.Has(i) && s.Replicas&fresh == 0 {
 				worth++
 			}
@@ -435,7 +435,7 @@ func (p GetPlan) nextFor(place int, fresh ReplicaSet, facts []placeFacts) int {
 }
 
 // votesOf returns the replicas whose replies count toward the quorum.
-func votesOf(facts []placeFacts) (votes ReplicaSet) {
+func votesOf(facts []replicaFacts) (votes ReplicaSet) {
 	for i, f := range facts {
 		if f.votes() {
 			votes = votes.With(i)
@@ -446,7 +446,7 @@ func votesOf(facts []placeFacts) (votes ReplicaSet) {
 
 // checkJoin checks that the merged state is written back to every replica that replied with a
 // different digest, and to no more other replicas than necessary.
-func checkJoin(t *testing.T, h getHistory, before []placeFacts, ev getEvent) {
+func checkJoin(t *testing.T, h getHistory, before []replicaFacts, ev getEvent) {
 	t.Helper()
 	others, holders := 0, 0
 	for place, f := range before {
@@ -493,8 +493,8 @@ type specState struct {
 
 func (s specState) hasResult() bool { return s.verdict == Agreed || s.joined }
 
-// placeFacts is the state of one replica, as derived from the history.
-type placeFacts struct {
+// replicaFacts is the state of one replica, as derived from the history.
+type replicaFacts struct {
 	asked, reading, late, replaced bool
 	kind                           Kind
 	answered, full                 bool
@@ -503,7 +503,7 @@ type placeFacts struct {
 	holds                          bool
 }
 
-func (f placeFacts) votes() bool { return f.answered && !f.out }
+func (f replicaFacts) votes() bool { return f.answered && !f.out }
 
 func (h getHistory) String() string {
 	s := fmt.Sprintf("%+v", h.plan)
@@ -513,8 +513,8 @@ func (h getHistory) String() string {
 	return s + fmt.Sprintf("\n  %+v\n", h.state)
 }
 
-// and returns the history with ev appended and the verdict updated.
-func (h getHistory) and(ev getEvent) getHistory {
+// withEvent returns the history with ev appended and the verdict updated.
+func (h getHistory) withEvent(ev getEvent) getHistory {
 	next := getHistory{h.plan, append(slices.Clip(h.events), ev), h.state, h.agreed, h.quorums}
 	if ev.kind == "join" {
 		next.state.joined, next.state.result = true, ev.digest
@@ -522,12 +522,12 @@ func (h getHistory) and(ev getEvent) getHistory {
 	facts := next.facts()
 	switch {
 	case next.state.verdict == ReadPending:
-		next.state.verdict, next.state.result = h.plan.firstVerdict(h.quorums, facts)
+		next.state.verdict, next.state.result = h.plan.specReadVerdict(h.quorums, facts)
 		if next.state.verdict == Agreed {
 			next.agreed = len(next.events)
 		}
 	case next.state.verdict == Conflict && next.state.joined:
-		next.state.verdict = h.plan.secondVerdict(facts)
+		next.state.verdict = h.plan.specWriteBackVerdict(facts)
 	}
 	return next
 }
@@ -535,10 +535,10 @@ func (h getHistory) and(ev getEvent) getHistory {
 // facts replays the events and returns each replica's state. A replica holds the result if its
 // latest counted reply matched when the result was decided, if a later reply matches, or if a
 // write-back to it succeeded.
-func (h getHistory) facts() []placeFacts {
-	facts := make([]placeFacts, h.plan.NumCandidates)
+func (h getHistory) facts() []replicaFacts {
+	facts := make([]replicaFacts, h.plan.NumCandidates)
 	for i, ev := range h.events {
-		f := &placeFacts{}
+		f := &replicaFacts{}
 		if ev.kind != "start" && ev.kind != "join" {
 			f = &facts[ev.place]
 		}
@@ -586,7 +586,7 @@ func (h getHistory) joinBefore(i int) bool {
 // markAgreed marks the replicas that hold the agreed result. A reply stands until the same replica
 // replies again, so these are the replicas whose latest reply matched at the time of agreement, and
 // those that sent a matching reply afterwards.
-func (h getHistory) markAgreed(facts []placeFacts) {
+func (h getHistory) markAgreed(facts []replicaFacts) {
 	for place, f := range (getHistory{plan: h.plan, events: h.events[:h.agreed]}).facts() {
 		facts[place].holds = f.votes() && f.digest == h.state.result
 	}
@@ -597,17 +597,17 @@ func (h getHistory) markAgreed(facts []placeFacts) {
 	}
 }
 
-// hollow reports whether a quorum has replied and all replies are empty, but in some owner set only
+// specAbsenceUnconfirmed reports whether a quorum has replied and all replies are empty, but in some owner set only
 // fallbacks have replied.
-func (p GetPlan) hollow(facts []placeFacts) bool {
+func (p GetPlan) specAbsenceUnconfirmed(facts []replicaFacts) bool {
 	votes := votesOf(facts)
-	found := slices.ContainsFunc(facts, func(f placeFacts) bool { return f.votes() && f.digest != emptyDigest })
-	return !found && enoughOf(p.specSides(), votes) && !p.ownersOnEach(votes)
+	found := slices.ContainsFunc(facts, func(f replicaFacts) bool { return f.votes() && f.digest != emptyDigest })
+	return !found && hasQuorumInEachSet(p.specOwnerSets(), votes) && !p.includesOwnerOfEachSet(votes)
 }
 
-// ownersOnEach reports whether set includes an owner from every owner set.
-func (p GetPlan) ownersOnEach(set ReplicaSet) bool {
-	return !slices.ContainsFunc(p.specSides(), func(s OwnerSet) bool {
+// includesOwnerOfEachSet reports whether set includes an owner from every owner set.
+func (p GetPlan) includesOwnerOfEachSet(set ReplicaSet) bool {
+	return !slices.ContainsFunc(p.specOwnerSets(), func(s OwnerSet) bool {
 		return s.Replicas&set&firstNReplicas(p.NumOwners) == 0
 	})
 }
@@ -615,7 +615,7 @@ func (p GetPlan) ownersOnEach(set ReplicaSet) bool {
 // quorums returns every union formed by choosing exactly R replicas from each owner set.
 func (p GetPlan) quorums() []ReplicaSet {
 	sets := []ReplicaSet{0}
-	for _, s := range p.specSides() {
+	for _, s := range p.specOwnerSets() {
 		var more []ReplicaSet
 		for q := range ReplicaSet(1) << p.NumCandidates {
 			if q&^s.Replicas != 0 || bits.OnesCount64(uint64(q)) != s.QuorumSize {
@@ -630,10 +630,10 @@ func (p GetPlan) quorums() []ReplicaSet {
 	return sets
 }
 
-// needsAJoin reports whether the get could succeed only through a write-back for which too few
+// needsImpossibleWriteBack reports whether the get could succeed only through a write-back for which too few
 // replicas remain. A write-back is the only option once a fallback has reported absence and no
 // owner is left to confirm it.
-func (p GetPlan) needsAJoin(facts []placeFacts) bool {
+func (p GetPlan) needsImpossibleWriteBack(facts []replicaFacts) bool {
 	if p.OwnerSets != nil {
 		return false // cannot occur with three replicas
 	}
@@ -650,9 +650,9 @@ func (p GetPlan) needsAJoin(facts []placeFacts) bool {
 	return absent && alive <= p.N-p.R
 }
 
-// firstVerdict tries every choice of R replicas per owner set. A choice in which no replica has the
+// specReadVerdict tries every choice of R replicas per owner set. A choice in which no replica has the
 // item must include an owner of each set.
-func (p GetPlan) firstVerdict(quorums []ReplicaSet, facts []placeFacts) (GetVerdict, causal.Digest) {
+func (p GetPlan) specReadVerdict(quorums []ReplicaSet, facts []replicaFacts) (GetVerdict, causal.Digest) {
 	inHand := map[causal.Digest]bool{}
 	var alive ReplicaSet
 	hopes := false
@@ -668,7 +668,7 @@ func (p GetPlan) firstVerdict(quorums []ReplicaSet, facts []placeFacts) (GetVerd
 	verdict := ReadPending
 	for _, set := range quorums {
 		usable, alike, found := true, true, false
-		var last *placeFacts
+		var last *replicaFacts
 		for i := range facts {
 			f := &facts[i]
 			if !set.Has(i) {
@@ -679,7 +679,7 @@ func (p GetPlan) firstVerdict(quorums []ReplicaSet, facts []placeFacts) (GetVerd
 			found = found || f.digest != emptyDigest
 			last = f
 		}
-		if !usable || !found && !p.ownersOnEach(set) {
+		if !usable || !found && !p.includesOwnerOfEachSet(set) {
 			continue
 		}
 		if alike {
@@ -687,7 +687,7 @@ func (p GetPlan) firstVerdict(quorums []ReplicaSet, facts []placeFacts) (GetVerd
 		}
 		verdict = Conflict
 	}
-	if verdict == ReadPending && (!enoughOf(p.specSides(), alive) || p.hollow(facts) && !hopes) {
+	if verdict == ReadPending && (!hasQuorumInEachSet(p.specOwnerSets(), alive) || p.specAbsenceUnconfirmed(facts) && !hopes) {
 		verdict = ReadFailed
 	}
 	return verdict, causal.Digest{}
@@ -702,11 +702,11 @@ func specNeeded(s OwnerSet) int {
 	return s.N - s.QuorumSize + 1
 }
 
-// secondVerdict returns the verdict of the write-back phase. For each owner set, it counts the
+// specWriteBackVerdict returns the verdict of the write-back phase. For each owner set, it counts the
 // replicas that hold the merged state and those that may still receive it.
-func (p GetPlan) secondVerdict(facts []placeFacts) GetVerdict {
+func (p GetPlan) specWriteBackVerdict(facts []replicaFacts) GetVerdict {
 	verdict := WrittenBack
-	for _, s := range p.specSides() {
+	for _, s := range p.specOwnerSets() {
 		holders, hopes := 0, 0
 		for i, f := range facts {
 			if !s.Replicas.Has(i) {
@@ -728,16 +728,16 @@ func (p GetPlan) secondVerdict(facts []placeFacts) GetVerdict {
 	return verdict
 }
 
-func (h getHistory) count(facts []placeFacts) Count {
-	sides := h.plan.specSides()
+func (h getHistory) count(facts []replicaFacts) Count {
+	sides := h.plan.specOwnerSets()
 	worst := h.countOn(sides[0], facts)
 	if len(sides) == 2 {
-		worst = specFarthest(worst, h.countOn(sides[1], facts))
+		worst = specWorstCount(worst, h.countOn(sides[1], facts))
 	}
 	return worst
 }
 
-func (h getHistory) countOn(s OwnerSet, facts []placeFacts) Count {
+func (h getHistory) countOn(s OwnerSet, facts []replicaFacts) Count {
 	count := Count{Required: s.QuorumSize}
 	if h.state.joined {
 		count.Required = specNeeded(s)
@@ -760,7 +760,7 @@ func (h getHistory) countOn(s OwnerSet, facts []placeFacts) Count {
 	return count
 }
 
-func (h getHistory) behind(facts []placeFacts) []int {
+func (h getHistory) specStaleReplicas(facts []replicaFacts) []int {
 	var behind []int
 	for place, f := range facts {
 		if h.state.hasResult() && f.answered && !f.holds && !f.wasSent {

@@ -12,35 +12,35 @@ import (
 // the larger cases, and skips some cases with -short.
 func TestGetJointExhaustive(t *testing.T) {
 	type walk struct {
-		move
+		jointOwners
 		bounds getBounds
 	}
-	free := getBounds{digests: 3, late: all, failures: all, after: true, odd: true}
-	plain := getBounds{digests: 2, late: all, failures: all, after: true}
+	free := getBounds{digests: 3, late: unlimited, failures: unlimited, after: true, unusualEvents: true}
+	plain := getBounds{digests: 2, late: unlimited, failures: unlimited, after: true}
 	walks := []walk{
-		{move{1, 0, 0}, free}, {move{0, 1, 1}, free}, {move{1, 0, 1}, free}, {move{1, 1, 0}, free}, {move{2, 0, 0}, plain},
-		{move{1, 1, 1}, plain}, {move{1, 0, 2}, plain}, {move{2, 0, 1}, plain},
-		{move{2, 1, 1}, getBounds{digests: 2, late: 1, failures: 1, after: true}},
-		{move{0, 2, 2}, getBounds{digests: 2, late: 0, failures: all, after: true}},
-		{move{1, 2, 2}, getBounds{digests: 2, late: 0, failures: 0, after: true}},
+		{jointOwners{1, 0, 0}, free}, {jointOwners{0, 1, 1}, free}, {jointOwners{1, 0, 1}, free}, {jointOwners{1, 1, 0}, free}, {jointOwners{2, 0, 0}, plain},
+		{jointOwners{1, 1, 1}, plain}, {jointOwners{1, 0, 2}, plain}, {jointOwners{2, 0, 1}, plain},
+		{jointOwners{2, 1, 1}, getBounds{digests: 2, late: 1, failures: 1, after: true}},
+		{jointOwners{0, 2, 2}, getBounds{digests: 2, late: 0, failures: unlimited, after: true}},
+		{jointOwners{1, 2, 2}, getBounds{digests: 2, late: 0, failures: 0, after: true}},
 	}
 	switch {
 	case *exhaustive:
 		walks = []walk{
-			{move{1, 1, 1}, free}, {move{0, 2, 2}, free}, {move{2, 1, 1}, plain},
-			{move{1, 2, 2}, getBounds{digests: 2, late: 1, failures: 1, after: true}},
-			{move{0, 3, 3}, getBounds{digests: 2, late: 1, failures: 1, after: true}},
+			{jointOwners{1, 1, 1}, free}, {jointOwners{0, 2, 2}, free}, {jointOwners{2, 1, 1}, plain},
+			{jointOwners{1, 2, 2}, getBounds{digests: 2, late: 1, failures: 1, after: true}},
+			{jointOwners{0, 3, 3}, getBounds{digests: 2, late: 1, failures: 1, after: true}},
 		}
 	case testing.Short():
-		walks = append(walks[:7], walk{move{2, 1, 1}, getBounds{digests: 2, late: 0, failures: 1, after: true}})
+		walks = append(walks[:7], walk{jointOwners{2, 1, 1}, getBounds{digests: 2, late: 0, failures: 1, after: true}})
 	}
 	for _, w := range walks {
-		t.Run(fmt.Sprintf("%v %+v", w.move, w.bounds), func(t *testing.T) {
+		t.Run(fmt.Sprintf("%v %+v", w.jointOwners, w.bounds), func(t *testing.T) {
 			t.Parallel()
 			plans, states := 0, 0
 			for mask := range 1 << w.owners() {
 				for _, sloppy := range []bool{false, true} {
-					for _, plan := range w.gets(ReplicaSet(mask), sloppy) {
+					for _, plan := range w.getPlans(ReplicaSet(mask), sloppy) {
 						states += exploreGet(t, w.bounds, plan)
 						plans++
 					}
@@ -51,9 +51,9 @@ func TestGetJointExhaustive(t *testing.T) {
 	}
 }
 
-// gets returns the plans in which the owners in mask are reachable. If sloppy is set, a fallback
+// getPlans returns the plans in which the owners in mask are reachable. If sloppy is set, a fallback
 // replaces each other owner, up to a limit of five candidates.
-func (m move) gets(mask ReplicaSet, sloppy bool) []GetPlan {
+func (m jointOwners) getPlans(mask ReplicaSet, sloppy bool) []GetPlan {
 	const room = 5
 	var standFor []int // per candidate, the owner that it represents
 	for owner := range m.owners() {
@@ -76,7 +76,7 @@ func (m move) gets(mask ReplicaSet, sloppy bool) []GetPlan {
 	var plans []GetPlan
 	for base := 1; base <= m.both+m.base; base++ {
 		for next := 1; next <= m.both+m.next; next++ {
-			plan := GetPlan{NumCandidates: len(standFor), NumOwners: owners, OwnerSets: m.sides(base, next)}
+			plan := GetPlan{NumCandidates: len(standFor), NumOwners: owners, OwnerSets: m.jointOwnerSets(base, next)}
 			for i := range plan.OwnerSets {
 				of := plan.OwnerSets[i].Replicas
 				plan.OwnerSets[i].Replicas = 0

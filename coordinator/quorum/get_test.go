@@ -35,7 +35,7 @@ func startGet(t *testing.T, n, r, candidates int) *Get {
 	return g
 }
 
-func TestGetThatAgreesAsksNobodyElse(t *testing.T) {
+func TestGetStopsWhenQuorumAgrees(t *testing.T) {
 	g := startGet(t, 3, 2, 3)
 	wantActions(t, "an answer", g.RecordReply(1, false, newer))
 	wantActions(t, "an answer", g.RecordReply(0, true, newer))
@@ -77,7 +77,7 @@ func TestGetWritesBackBeforeReplying(t *testing.T) {
 	wantGet(t, g, WrittenBack, Count{Required: 2, Received: 2, Live: 2})
 }
 
-func TestGetFailsIfJoinIsUnstable(t *testing.T) {
+func TestGetFailsWithoutWriteBackQuorum(t *testing.T) {
 	g := startGet(t, 3, 2, 2)
 	g.RecordReply(0, true, old)
 	g.RecordReply(1, false, newer)

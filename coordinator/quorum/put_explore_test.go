@@ -85,7 +85,7 @@ func explorePut(t *testing.T, plan PutPlan) int {
 	} else if got, want := put.Start(), (putHistory{plan: plan}).specSends(first); !slices.Equal(got, want) {
 		t.Fatalf("%+v: start %v, want %v", plan, got, want)
 	}
-	e.visit(put, putHistory{plan: plan}.and(first, put.Start()))
+	e.visit(put, putHistory{plan: plan}.withEvent(first, put.Start()))
 	return len(e.seen)
 }
 
@@ -208,7 +208,7 @@ func (e *putExplorer) step(p *Put, h putHistory, ev putEvent) bool {
 	if before := p.Verdict(); before != PutPending && next.Verdict() != before {
 		e.t.Fatalf("%v: %v %d turned %v into %v", h, ev.kind, ev.place, before, next.Verdict())
 	}
-	return e.visit(next, h.and(ev, sends))
+	return e.visit(next, h.withEvent(ev, sends))
 }
 
 func apply(p *Put, ev putEvent) []Send {
@@ -271,7 +271,7 @@ func (k eventKind) String() string { return string(rune(k)) }
 
 func (h putHistory) String() string { return fmt.Sprintf("%+v %v", h.plan, h.events) }
 
-func (h putHistory) and(ev putEvent, sends []Send) putHistory {
+func (h putHistory) withEvent(ev putEvent, sends []Send) putHistory {
 	ev.sends = sends
 	return putHistory{h.plan, append(slices.Clip(h.events), ev), append(slices.Clip(h.sends), sends...)}
 }
@@ -347,7 +347,7 @@ func (h putHistory) specSends(ev putEvent) []Send {
 				sends = append(sends, Send{owner, owner})
 			}
 		}
-		free := h.free()
+		free := h.availableFallbacks()
 		for owner := range min(h.plan.N, len(h.plan.Up)) {
 			if !h.plan.Up[owner] && len(free) > 0 {
 				sends = append(sends, Send{free[0], owner})
@@ -368,14 +368,14 @@ func (h putHistory) specSends(ev putEvent) []Send {
 	if again || !slices.Contains(owed, owner) || ev.kind == slow && verdict == PutSucceeded {
 		return nil
 	}
-	if free := h.free(); len(free) > 0 {
+	if free := h.availableFallbacks(); len(free) > 0 {
 		return []Send{{free[0], owner}}
 	}
 	return nil
 }
 
-// free returns the available fallbacks in order of preference.
-func (h putHistory) free() []int {
+// availableFallbacks returns the available fallbacks in order of preference.
+func (h putHistory) availableFallbacks() []int {
 	var free []int
 	for place := h.plan.N; place < len(h.plan.Up); place++ {
 		if h.plan.Up[place] && !h.plan.Strict && !h.sentTo(place) {

@@ -8,14 +8,14 @@ import (
 	"testing"
 )
 
-// move describes the two owner sets of a rebalance by the number of owners in both layouts, only in
+// jointOwners describes the two owner sets of a rebalance by the number of owners in both layouts, only in
 // the base layout, and only in the next one. Replicas are indexed in that order.
-type move struct{ both, base, next int }
+type jointOwners struct{ both, base, next int }
 
-func (m move) owners() int { return m.both + m.base + m.next }
+func (m jointOwners) owners() int { return m.both + m.base + m.next }
 
-// sides returns the base and next owner sets with the given quorum sizes.
-func (m move) sides(needBase, needNext int) []OwnerSet {
+// jointOwnerSets returns the base and next owner sets with the given quorum sizes.
+func (m jointOwners) jointOwnerSets(needBase, needNext int) []OwnerSet {
 	both := firstNReplicas(m.both)
 	base := firstNReplicas(m.both + m.base)
 	return []OwnerSet{
@@ -24,25 +24,25 @@ func (m move) sides(needBase, needNext int) []OwnerSet {
 	}
 }
 
-func (m move) String() string { return fmt.Sprintf("%d-%d-%d", m.both, m.base, m.next) }
+func (m jointOwners) String() string { return fmt.Sprintf("%d-%d-%d", m.both, m.base, m.next) }
 
 // TestPutJointExhaustive is TestPutExhaustive for two owner sets that are disjoint, overlapping,
 // equal or of different sizes. It covers every W per set and every set of down owners, sloppy and
 // strict. Expectations are derived from the owners that have acknowledged.
 func TestPutJointExhaustive(t *testing.T) {
 	moves := []struct {
-		move
+		jointOwners
 		fallbacks int
 	}{
-		{move{1, 0, 0}, 1}, {move{0, 1, 1}, 2}, {move{1, 0, 1}, 2}, {move{1, 1, 0}, 2}, {move{2, 0, 0}, 1},
-		{move{1, 1, 1}, 2}, {move{0, 2, 2}, 1}, {move{2, 0, 1}, 1}, {move{2, 1, 1}, 1}, {move{1, 0, 2}, 1},
+		{jointOwners{1, 0, 0}, 1}, {jointOwners{0, 1, 1}, 2}, {jointOwners{1, 0, 1}, 2}, {jointOwners{1, 1, 0}, 2}, {jointOwners{2, 0, 0}, 1},
+		{jointOwners{1, 1, 1}, 2}, {jointOwners{0, 2, 2}, 1}, {jointOwners{2, 0, 1}, 1}, {jointOwners{2, 1, 1}, 1}, {jointOwners{1, 0, 2}, 1},
 	}
 	switch {
 	case *exhaustive:
 		moves = append(moves, []struct {
-			move
+			jointOwners
 			fallbacks int
-		}{{move{1, 1, 1}, 3}, {move{0, 2, 2}, 3}, {move{2, 1, 1}, 3}, {move{1, 2, 2}, 2}, {move{0, 3, 3}, 1}}...)
+		}{{jointOwners{1, 1, 1}, 3}, {jointOwners{0, 2, 2}, 3}, {jointOwners{2, 1, 1}, 3}, {jointOwners{1, 2, 2}, 2}, {jointOwners{0, 3, 3}, 1}}...)
 	case testing.Short():
 		moves = moves[:8]
 		for i := range moves {
@@ -50,7 +50,7 @@ func TestPutJointExhaustive(t *testing.T) {
 		}
 	}
 	for _, m := range moves {
-		t.Run(fmt.Sprintf("%v+%d", m.move, m.fallbacks), func(t *testing.T) {
+		t.Run(fmt.Sprintf("%v+%d", m.jointOwners, m.fallbacks), func(t *testing.T) {
 			t.Parallel()
 			plans, states := 0, 0
 			for fallbacks := range m.fallbacks + 1 {
@@ -68,7 +68,7 @@ func TestPutJointExhaustive(t *testing.T) {
 
 // plans returns all plans in which exactly the replicas in mask are up. They include one
 // unsatisfiable W for the base set.
-func (m move) plans(fallbacks, mask int) []PutPlan {
+func (m jointOwners) plans(fallbacks, mask int) []PutPlan {
 	up := make([]bool, m.owners()+fallbacks)
 	for i := range up {
 		up[i] = mask>>i&1 == 1
@@ -81,7 +81,7 @@ func (m move) plans(fallbacks, mask int) []PutPlan {
 		for base := 1; base <= m.both+m.base+1; base++ {
 			for next := 1; next <= m.both+m.next; next++ {
 				for _, strict := range []bool{false, true} {
-					plans = append(plans, PutPlan{N: m.owners(), OwnerSets: m.sides(base, next), Up: up, Self: self, Strict: strict})
+					plans = append(plans, PutPlan{N: m.owners(), OwnerSets: m.jointOwnerSets(base, next), Up: up, Self: self, Strict: strict})
 				}
 			}
 		}
@@ -101,12 +101,12 @@ func (h putHistory) specJoint() (Count, Verdict, []int) {
 	} else if base.Live < base.Required || next.Live < next.Required {
 		verdict = PutFailed
 	}
-	return specFarthest(base, next), verdict, owed
+	return specWorstCount(base, next), verdict, owed
 }
 
-// specFarthest returns the worse of two counts. A set that cannot reach its quorum is worst,
+// specWorstCount returns the worse of two counts. A set that cannot reach its quorum is worst,
 // followed by the set that is missing more replies.
-func specFarthest(base, next Count) Count {
+func specWorstCount(base, next Count) Count {
 	rank := func(c Count) int {
 		r := c.Required - c.Received
 		if c.Live < c.Required {
@@ -139,7 +139,7 @@ func specJointRefusal(p PutPlan) (Count, bool) {
 	served := min(spares, bits.OnesCount64(uint64(down)))
 	for set := range ReplicaSet(1) << p.N {
 		if set&^down == 0 && bits.OnesCount64(uint64(set)) == served {
-			can = can || enoughOf(p.OwnerSets, up|set)
+			can = can || hasQuorumInEachSet(p.OwnerSets, up|set)
 		}
 	}
 	idle := p.Self >= p.N && served == 0
@@ -147,8 +147,8 @@ func specJointRefusal(p PutPlan) (Count, bool) {
 	return count, !can || idle
 }
 
-// enoughOf reports whether set contains a quorum of every owner set.
-func enoughOf(sides []OwnerSet, set ReplicaSet) bool {
+// hasQuorumInEachSet reports whether set contains a quorum of every owner set.
+func hasQuorumInEachSet(sides []OwnerSet, set ReplicaSet) bool {
 	return !slices.ContainsFunc(sides, func(s OwnerSet) bool { return bits.OnesCount64(uint64(set&s.Replicas)) < s.QuorumSize })
 }
 
@@ -187,13 +187,13 @@ func TestPutJointRandom(t *testing.T) {
 	rng := rand.New(rand.NewPCG(7, 7))
 	won := 0
 	for range 3000 {
-		m := move{both: rng.IntN(6)}
+		m := jointOwners{both: rng.IntN(6)}
 		m.base, m.next = 5-m.both, rng.IntN(6-m.both)
 		if m.both+m.next == 0 {
 			continue
 		}
 		plan := PutPlan{N: m.owners(), Strict: rng.IntN(3) == 0, Up: make([]bool, m.owners()+rng.IntN(6))}
-		plan.OwnerSets = m.sides(1+rng.IntN(m.both+m.base), 1+rng.IntN(m.both+m.next))
+		plan.OwnerSets = m.jointOwnerSets(1+rng.IntN(m.both+m.base), 1+rng.IntN(m.both+m.next))
 		for i := range plan.Up {
 			plan.Up[i] = rng.IntN(5) > 0
 		}
@@ -219,7 +219,7 @@ func walkPut(t *testing.T, rng *rand.Rand, plan PutPlan) Verdict {
 	t.Helper()
 	p := NewPut(plan)
 	checkJointStart(t, plan, p.Start())
-	h := putHistory{plan: plan}.and(putEvent{kind: start}, p.Start())
+	h := putHistory{plan: plan}.withEvent(putEvent{kind: start}, p.Start())
 	for {
 		var events []putEvent
 		for place := range plan.Up {
@@ -244,15 +244,15 @@ func walkPut(t *testing.T, rng *rand.Rand, plan PutPlan) Verdict {
 		if want := h.specSends(ev); !slices.Equal(sends, want) {
 			t.Fatalf("%v: %v %d sends %v, want %v", h, ev.kind, ev.place, sends, want)
 		}
-		h = h.and(ev, sends)
+		h = h.withEvent(ev, sends)
 	}
 }
 
 // TestFallbackGoesToUnsatisfiedSet checks that the only fallback replaces a down owner in the set
 // that lacks a quorum, although the first down owner is in the other set.
 func TestFallbackGoesToUnsatisfiedSet(t *testing.T) {
-	m := move{both: 1, base: 2, next: 2} // both: 0; base: 1, 2; next: 3, 4; fallback: 5
-	plan := PutPlan{N: 5, OwnerSets: m.sides(2, 2), Up: []bool{true, false, true, false, false, true}}
+	m := jointOwners{both: 1, base: 2, next: 2} // both: 0; base: 1, 2; next: 3, 4; fallback: 5
+	plan := PutPlan{N: 5, OwnerSets: m.jointOwnerSets(2, 2), Up: []bool{true, false, true, false, false, true}}
 	p := NewPut(plan)
 	wantSends(t, "start", p.Start(), Send{0, 0}, Send{2, 2}, Send{5, 3})
 	p.Ack(0)

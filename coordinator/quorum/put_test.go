@@ -78,7 +78,7 @@ func TestSlowOwnerAndFallbackCountOnce(t *testing.T) {
 	wantPut(t, p, PutPending, Count{Required: 3, Received: 2, Live: 3}, 2)
 }
 
-func TestCoordinatorThatIsAFallbackStandsForTheFirstOwnerThatIsDown(t *testing.T) {
+func TestFallbackCoordinatorReplacesFirstDownOwner(t *testing.T) {
 	p := NewPut(plan(3, false, 5, 0, 2))
 	wantSends(t, "start", p.Start(), Send{1, 1}, Send{5, 0}, Send{3, 2})
 }

@@ -22,21 +22,21 @@ func TestJointQuorumsIntersect(t *testing.T) {
 	done := 0
 	for seed := range seeds {
 		rng := rand.New(rand.NewPCG(seed, 9))
-		w := newMoveWorld(t, rng, seed)
-		done += w.play()
+		w := newRebalanceSim(t, rng, seed)
+		done += w.simulate()
 	}
 	if done < int(seeds) {
 		t.Fatalf("%d requests in %d worlds succeeded: not worth much", done, seeds)
 	}
 }
 
-// moveWorld simulates one item during a rebalance. Each owner's state is a set of writes, and
+// rebalanceSim simulates one item during a rebalance. Each owner's state is a set of writes, and
 // states merge by union.
-type moveWorld struct {
+type rebalanceSim struct {
 	t        *testing.T
 	rng      *rand.Rand
 	seed     uint64
-	move     move
+	move     jointOwners
 	r, w     [2]int       // per owner set
 	holds    []ReplicaSet // the set of writes on each owner
 	promised ReplicaSet   // acknowledged, or returned by a read
@@ -44,52 +44,52 @@ type moveWorld struct {
 	failing  int // a message fails with probability 1/failing
 }
 
-func newMoveWorld(t *testing.T, rng *rand.Rand, seed uint64) *moveWorld {
-	m := move{both: rng.IntN(4)}
+func newRebalanceSim(t *testing.T, rng *rand.Rand, seed uint64) *rebalanceSim {
+	m := jointOwners{both: rng.IntN(4)}
 	m.base, m.next = max(1-m.both, rng.IntN(6-m.both)), max(1-m.both, rng.IntN(6-m.both))
-	w := &moveWorld{t: t, rng: rng, seed: seed, move: m, holds: make([]ReplicaSet, m.owners()), failing: 2 + rng.IntN(10)}
-	for i, side := range m.sides(0, 0) {
+	w := &rebalanceSim{t: t, rng: rng, seed: seed, move: m, holds: make([]ReplicaSet, m.owners()), failing: 2 + rng.IntN(10)}
+	for i, side := range m.jointOwnerSets(0, 0) {
 		w.r[i] = side.N/2 + 1 + rng.IntN(side.N-side.N/2)
 		w.w[i] = min(side.N, side.N-w.r[i]+1+rng.IntN(2))
 	}
 	return w
 }
 
-// play runs the simulation and returns the number of successful requests.
-func (w *moveWorld) play() int {
-	base, next := w.alone(0), w.alone(1)
+// simulate runs the simulation and returns the number of successful requests.
+func (w *rebalanceSim) simulate() int {
+	base, next := w.singleSetPlan(0), w.singleSetPlan(1)
 	for write := range 2 {
-		w.put(write, w.move.sides(w.w[0], 0)[:1])
+		w.put(write, w.move.jointOwnerSets(w.w[0], 0)[:1])
 	}
 	for write := 2; write < 5; write++ {
 		if w.rng.IntN(2) == 0 {
-			w.put(write, w.move.sides(w.w[0], w.w[1]))
+			w.put(write, w.move.jointOwnerSets(w.w[0], w.w[1]))
 		}
 		if w.rng.IntN(2) == 0 {
 			w.get(GetPlan{NumCandidates: w.move.owners(), NumOwners: w.move.owners(),
-				OwnerSets: w.move.sides(w.r[0], w.r[1])})
+				OwnerSets: w.move.jointOwnerSets(w.r[0], w.r[1])})
 		}
 	}
 	if w.rng.IntN(2) == 0 {
 		w.get(base)
 		return w.done
 	}
-	w.pull()
+	w.streamRanges()
 	w.get(next)
 	return w.done
 }
 
-// alone returns a plan that reads only the given owner set. Replicas keep their indexes from the
+// singleSetPlan returns a plan that reads only the given owner set. Replicas keep their indexes from the
 // joint plan.
-func (w *moveWorld) alone(side int) GetPlan {
+func (w *rebalanceSim) singleSetPlan(side int) GetPlan {
 	return GetPlan{NumCandidates: w.move.owners(), NumOwners: w.move.owners(),
-		OwnerSets: w.move.sides(w.r[0], w.r[1])[side : side+1]}
+		OwnerSets: w.move.jointOwnerSets(w.r[0], w.r[1])[side : side+1]}
 }
 
-// pull simulates range streaming: W owners in the next layout each merge the states of N-W+1 owners
+// streamRanges simulates range streaming: W owners in the next layout each merge the states of N-W+1 owners
 // in the old one.
-func (w *moveWorld) pull() {
-	sides := w.move.sides(0, 0)
+func (w *rebalanceSim) streamRanges() {
+	sides := w.move.jointOwnerSets(0, 0)
 	base, next := w.shuffled(sides[0].Replicas), w.shuffled(sides[1].Replicas)
 	for _, owner := range next[:w.w[1]] {
 		for _, source := range base[:sides[0].N-w.w[0]+1] {
@@ -99,7 +99,7 @@ func (w *moveWorld) pull() {
 	}
 }
 
-func (w *moveWorld) shuffled(set ReplicaSet) []int {
+func (w *rebalanceSim) shuffled(set ReplicaSet) []int {
 	var list []int
 	for place := range w.holds {
 		if set.Has(place) {
@@ -112,7 +112,7 @@ func (w *moveWorld) shuffled(set ReplicaSet) []int {
 
 // put sends a write to the owner sets until it succeeds or runs out of messages. An unsuccessful
 // write may still reach some owners.
-func (w *moveWorld) put(write int, sides []OwnerSet) {
+func (w *rebalanceSim) put(write int, sides []OwnerSet) {
 	up := slices.Repeat([]bool{true}, w.move.owners())
 	for place := range up {
 		up[place] = slices.ContainsFunc(sides, func(s OwnerSet) bool { return s.Replicas.Has(place) })
@@ -138,7 +138,7 @@ func (w *moveWorld) put(write int, sides []OwnerSet) {
 }
 
 // get runs a read and checks that its result includes every write in w.promised.
-func (w *moveWorld) get(plan GetPlan) {
+func (w *rebalanceSim) get(plan GetPlan) {
 	g := NewGet(plan)
 	todo := g.Start()
 	states := make([]ReplicaSet, plan.NumCandidates)
@@ -183,7 +183,7 @@ func (w *moveWorld) get(plan GetPlan) {
 }
 
 // result merges the states that are part of the result, as the coordinator does.
-func (w *moveWorld) result(g *Get, states []ReplicaSet, full []bool) (join ReplicaSet) {
+func (w *rebalanceSim) result(g *Get, states []ReplicaSet, full []bool) (join ReplicaSet) {
 	for place, ok := range full {
 		if ok && (g.WriteBackStarted() || g.IsPartOfResult(place)) {
 			join |= states[place]

@@ -37,9 +37,9 @@ func alerts(t *testing.T) (r rules) {
 	return r
 }
 
-// TestAlertsAreExplained checks that each alert links to its runbook section, and that at most
+// TestAlertsHaveRunbooks checks that each alert links to its runbook section, and that at most
 // eight alerts have the severity "page".
-func TestAlertsAreExplained(t *testing.T) {
+func TestAlertsHaveRunbooks(t *testing.T) {
 	page, err := os.ReadFile(manual)
 	if err != nil {
 		t.Fatal(err)

@@ -16,11 +16,11 @@ const dashboardFile = "dashboard.json"
 type object = map[string]any
 
 const (
-	columns      = 3 // charts per row
-	chartWidth   = 24 / columns
-	chartHeight  = 8
-	titleHeight  = 1
-	schemaOf2024 = 39 // later versions of Grafana read it
+	columns              = 3 // charts per row
+	chartWidth           = 24 / columns
+	chartHeight          = 8
+	titleHeight          = 1
+	grafanaSchemaVersion = 39 // later versions of Grafana read it
 )
 
 // TestDashboardIsUpToDate checks that dashboard.json matches panels_test.go. To regenerate it:
@@ -46,7 +46,7 @@ func TestDashboardIsUpToDate(t *testing.T) {
 
 func dashboard() object {
 	return object{
-		"title": "Starling", "uid": "starling", "tags": []string{"starling"}, "schemaVersion": schemaOf2024, "editable": true,
+		"title": "Starling", "uid": "starling", "tags": []string{"starling"}, "schemaVersion": grafanaSchemaVersion, "editable": true,
 		"refresh": "30s", "time": object{"from": "now-1h", "to": "now"}, "graphTooltip": 1,
 		"templating": object{"list": []object{
 			{"name": "datasource", "label": "Data source", "type": "datasource", "query": "prometheus"},
@@ -88,7 +88,7 @@ func charts() (all []object) {
 			column = 0
 		}
 		if p.row != "" {
-			all = append(all, object{"id": 100 + i, "type": "row", "title": p.row, "gridPos": place(0, y, 24, titleHeight), "panels": []object{}})
+			all = append(all, object{"id": 100 + i, "type": "row", "title": p.row, "gridPos": gridPos(0, y, 24, titleHeight), "panels": []object{}})
 			y += titleHeight
 		}
 		var targets []object
@@ -97,7 +97,7 @@ func charts() (all []object) {
 		}
 		all = append(all, object{
 			"id": 1 + i, "type": "timeseries", "title": p.title, "datasource": source, "targets": targets,
-			"gridPos":     place(column*chartWidth, y, chartWidth, chartHeight),
+			"gridPos":     gridPos(column*chartWidth, y, chartWidth, chartHeight),
 			"fieldConfig": object{"defaults": object{"unit": p.unit, "min": 0, "custom": object{"fillOpacity": 10, "showPoints": "never"}}, "overrides": []object{}},
 			"options":     object{"legend": object{"displayMode": "list", "placement": "bottom"}, "tooltip": object{"mode": "multi", "sort": "desc"}},
 		})
@@ -106,4 +106,4 @@ func charts() (all []object) {
 	return all
 }
 
-func place(x, y, w, h int) object { return object{"x": x, "y": y, "w": w, "h": h} }
+func gridPos(x, y, w, h int) object { return object{"x": x, "y": y, "w": w, "h": h} }

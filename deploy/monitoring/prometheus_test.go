@@ -29,9 +29,9 @@ import (
 // tools holds the paths of the Prometheus binaries.
 type tools struct{ prometheus, promtool string }
 
-// programs finds the Prometheus binaries in PATH, or extracts them from the Debian package.
+// prometheusTools finds the Prometheus binaries in PATH, or extracts them from the Debian package.
 // Installing the package would start a service.
-func programs(t *testing.T) tools {
+func prometheusTools(t *testing.T) tools {
 	t.Helper()
 	server, missing := exec.LookPath("prometheus")
 	tool, err := exec.LookPath("promtool")
@@ -50,13 +50,13 @@ func programs(t *testing.T) tools {
 	return tools{filepath.Join(dir, "usr/bin/prometheus"), filepath.Join(dir, "usr/bin/promtool")}
 }
 
-// watched is a Prometheus server that scrapes a cluster.
-type watched struct {
+// prometheusServer is a Prometheus server that scrapes a cluster.
+type prometheusServer struct {
 	t    *testing.T
 	addr string
 }
 
-func watch(t *testing.T, c *proctest.Cluster) *watched {
+func startPrometheus(t *testing.T, c *proctest.Cluster) *prometheusServer {
 	t.Helper()
 	var targets []string
 	for _, n := range c.Servers {
@@ -72,16 +72,16 @@ func watch(t *testing.T, c *proctest.Cluster) *watched {
 	if err := os.WriteFile(config, []byte(text), 0o600); err != nil {
 		t.Fatal(err)
 	}
-	cmd := exec.Command(programs(t).prometheus, "--config.file", config, "--storage.tsdb.path", filepath.Join(dir, "data"), "--web.listen-address", addrs[0])
+	cmd := exec.Command(prometheusTools(t).prometheus, "--config.file", config, "--storage.tsdb.path", filepath.Join(dir, "data"), "--web.listen-address", addrs[0])
 	if err := spawn.Start(cmd); err != nil {
 		t.Fatal(err)
 	}
 	t.Cleanup(func() { _, _ = cmd.Process.Kill(), cmd.Wait() }) // Wait only reports the kill
-	return &watched{t, addrs[0]}
+	return &prometheusServer{t, addrs[0]}
 }
 
-// ask runs an instant query and returns its values.
-func (w *watched) ask(query string) ([]float64, error) {
+// instantQuery runs an instant query and returns its values.
+func (w *prometheusServer) instantQuery(query string) ([]float64, error) {
 	ctx, cancel := context.WithTimeout(w.t.Context(), 10*time.Second)
 	defer cancel()
 	req, err := http.NewRequestWithContext(ctx, http.MethodGet, "http://"+w.addr+"/api/v1/query?query="+url.QueryEscape(query), nil)
@@ -124,15 +124,15 @@ func TestHealthyCluster(t *testing.T) {
 	}
 	// Loading has no rate limit and can overload a busy machine, so it precedes the first scrape.
 	bench("--load-only")
-	w := watch(t, c)
+	w := startPrometheus(t, c)
 	bench("--skip-load", "--rate", "300", "--warmup", "0s", "--duration", "25s")
-	if up, err := w.ask(`up{job="starling"}`); err != nil || !slices.Equal(up, []float64{1, 1, 1, 1, 1}) {
+	if up, err := w.instantQuery(`up{job="starling"}`); err != nil || !slices.Equal(up, []float64{1, 1, 1, 1, 1}) {
 		t.Fatalf("nodes that are scraped: %v, %v", up, err)
 	}
 	chosen := strings.NewReplacer("$cluster", "watched", "$zone", ".*", "$node", ".*", "$__rate_interval", "15s")
 	for _, p := range panels {
 		for _, l := range p.lines {
-			values, err := w.ask(chosen.Replace(l.query))
+			values, err := w.instantQuery(chosen.Replace(l.query))
 			if err != nil || len(values) == 0 || slices.ContainsFunc(values, math.IsNaN) {
 				t.Errorf("%s, %s: %v, %v", p.title, l.legend, values, err)
 			}
@@ -144,22 +144,22 @@ func TestHealthyCluster(t *testing.T) {
 	// Ignore the disk forecast: half a minute of initial growth does not predict the next day.
 	early := map[string]bool{"StarlingDiskFullSoon": true}
 	for _, r := range alerts(t).Groups[0].Rules {
-		if trouble, err := w.ask(r.Expr); err != nil || len(trouble) > 0 && !early[r.Alert] {
+		if trouble, err := w.instantQuery(r.Expr); err != nil || len(trouble) > 0 && !early[r.Alert] {
 			t.Errorf("%s: %v, %v", r.Alert, trouble, err)
 		}
 	}
-	w.labelsExist()
+	w.checkLabelsExist()
 }
 
 var grouped = regexp.MustCompile(`\b(?:by|on) \(([a-z_, ]+)\)`)
 
-// labelsExist checks that the labels in "by" and "on" clauses exist, because PromQL silently
+// checkLabelsExist checks that the labels in "by" and "on" clauses exist, because PromQL silently
 // ignores missing ones.
-func (w *watched) labelsExist() {
+func (w *prometheusServer) checkLabelsExist() {
 	// A healthy cluster has no hints (label target) and no storage failures (label member).
 	known := map[string]bool{"job": true, "instance": true, "name": true, "target": true, "member": true}
 	for _, label := range []string{"le", "verb", "state", "version"} {
-		values, err := w.ask(fmt.Sprintf(`count({job="starling",%s!=""})`, label))
+		values, err := w.instantQuery(fmt.Sprintf(`count({job="starling",%s!=""})`, label))
 		known[label] = err == nil && len(values) == 1
 	}
 	var queries []string

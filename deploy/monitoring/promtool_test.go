@@ -81,7 +81,7 @@ func runReplays(t *testing.T, replays ...*replay) {
 		}
 		test = append(test, testPath)
 	}
-	promtool := programs(t).promtool
+	promtool := prometheusTools(t).promtool
 	for _, args := range [][]string{{"check", "rules", alertsFile}, test} {
 		if out, err := exec.CommandContext(t.Context(), promtool, args...).CombinedOutput(); err != nil {
 			t.Errorf("promtool %s: %v:\n%s", args[0], err, out)

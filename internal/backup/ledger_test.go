@@ -122,7 +122,7 @@ func TestDeadMemberChangesAreArchived(t *testing.T) {
 
 // The successor of a killed process reports no more progress than its predecessor until all members
 // have taken over the predecessor's writes.
-func TestRestartRequestsCover(t *testing.T) {
+func TestRestartRequestsTakeover(t *testing.T) {
 	k := newLedgerCluster(t, 3)
 	next := newProgressLedger(id(3), 33)
 	next.archivedUntil = 80
@@ -196,7 +196,7 @@ func TestDeadMemberThatNeverReported(t *testing.T) {
 }
 
 // An unresponsive member that gossip considers alive may hold writes of a dead member.
-func TestASlowMemberMustCover(t *testing.T) {
+func TestTakeoverWaitsForSlowMember(t *testing.T) {
 	k := newLedgerCluster(t, 5)
 	for _, l := range k.ledgers {
 		l.archivedUntil = 30
@@ -280,7 +280,7 @@ func TestMemberFailsTwice(t *testing.T) {
 	k.checkFrontier(2, 30, 3)
 }
 
-func TestOldCoversAreForgotten(t *testing.T) {
+func TestOldTakeoversAreEvicted(t *testing.T) {
 	l := newProgressLedger(id(1), 1)
 	for process := range uint64(2 * maxTakenOverProcesses) {
 		l.markTakenOver(process)

@@ -9,7 +9,7 @@ import (
 )
 
 // A header must not claim objects of a process that has started but has uploaded nothing.
-func TestHeaderClaimsOnlyUploadedObjects(t *testing.T) {
+func TestHeaderReportsOnlyUploadedObjects(t *testing.T) {
 	ids := []ring.NodeID{{1}, {2}}
 	l, peer := newProgressLedger(ids[0], 11), newProgressLedger(ids[1], 21)
 	peer.archivedUntil, peer.lastHeader = 10, archive.LogHeader{ArchivedUntil: 10}

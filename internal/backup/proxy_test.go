@@ -23,9 +23,9 @@ import (
 
 // route describes how the attempts on one route behave.
 type route struct {
-	takes    time.Duration
-	err      error
-	progress bool
+	attemptDuration time.Duration
+	err             error
+	progress        bool
 }
 
 // scriptedUpload is a hedgedUpload in which the first byte of a node ID selects a route.
@@ -44,7 +44,7 @@ func (u *scriptedUpload) routes() (ids []ring.NodeID) {
 func (u *scriptedUpload) attempt(ctx context.Context, via ring.NodeID, progressed chan struct{}) error {
 	u.attempts.Add(1)
 	r := u.script[via[0]]
-	for range r.takes / time.Second {
+	for range r.attemptDuration / time.Second {
 		select {
 		case <-ctx.Done():
 			return ctx.Err()
@@ -71,15 +71,15 @@ func TestHedge(t *testing.T) {
 		err, directErr error
 		attempts       int
 	}{
-		"direct":           {routes: []route{{takes: s}, {}}, took: s, attempts: 1},
-		"slow but moving":  {routes: []route{{takes: 9 * s, progress: true}, {}}, took: 9 * s, attempts: 1},
-		"error":            {routes: []route{{err: denied}, {takes: s}}, winner: 1, took: s, directErr: denied, attempts: 2},
-		"hang":             {routes: []route{{takes: never}, {}}, winner: 1, took: 2 * s, directErr: errStalled, attempts: 2},
-		"two hang":         {routes: []route{{takes: never}, {takes: never}, {}}, winner: 2, took: 4 * s, directErr: errStalled, attempts: 3},
-		"direct overtakes": {routes: []route{{takes: 3 * s}, {takes: 3 * s}}, took: 3 * s, attempts: 2},
-		"name taken":       {routes: []route{{takes: never}, {err: taken}, {}}, took: 2 * s, err: taken, attempts: 2},
+		"direct":           {routes: []route{{attemptDuration: s}, {}}, took: s, attempts: 1},
+		"slow but moving":  {routes: []route{{attemptDuration: 9 * s, progress: true}, {}}, took: 9 * s, attempts: 1},
+		"error":            {routes: []route{{err: denied}, {attemptDuration: s}}, winner: 1, took: s, directErr: denied, attempts: 2},
+		"hang":             {routes: []route{{attemptDuration: never}, {}}, winner: 1, took: 2 * s, directErr: errStalled, attempts: 2},
+		"two hang":         {routes: []route{{attemptDuration: never}, {attemptDuration: never}, {}}, winner: 2, took: 4 * s, directErr: errStalled, attempts: 3},
+		"direct overtakes": {routes: []route{{attemptDuration: 3 * s}, {attemptDuration: 3 * s}}, took: 3 * s, attempts: 2},
+		"name taken":       {routes: []route{{attemptDuration: never}, {err: taken}, {}}, took: 2 * s, err: taken, attempts: 2},
 		"overdue": {
-			routes: []route{{takes: 9 * s, progress: true}, {}}, overdue: 4 * s, winner: 1, took: 4 * s, directErr: errStalled, attempts: 2,
+			routes: []route{{attemptDuration: 9 * s, progress: true}, {}}, overdue: 4 * s, winner: 1, took: 4 * s, directErr: errStalled, attempts: 2,
 		},
 		"all fail": {routes: []route{{err: denied}, {err: busy}}, err: denied, directErr: denied, attempts: 2},
 	} {

@@ -6,7 +6,7 @@ import (
 	"time"
 )
 
-func TestBars(t *testing.T) {
+func TestHistogramBuckets(t *testing.T) {
 	h := newHistogram()
 	for _, d := range []time.Duration{
 		300 * time.Microsecond, 400 * time.Microsecond, 1500 * time.Microsecond, 15 * time.Millisecond,

@@ -10,13 +10,13 @@ import (
 	"time"
 )
 
-// timed runs a workload of reads under fake time.
-func timed(t *testing.T, o Options, duration time.Duration, do func(ctx context.Context) error) *Result {
+// runTimed runs a workload of reads under fake time.
+func runTimed(t *testing.T, o Options, duration time.Duration, do func(ctx context.Context) error) *Result {
 	t.Helper()
-	return timedIn(t, t.Context(), o, duration, do)
+	return runTimedContext(t, t.Context(), o, duration, do)
 }
 
-func timedIn(
+func runTimedContext(
 	t *testing.T, ctx context.Context, o Options, duration time.Duration, do func(ctx context.Context) error,
 ) *Result {
 	t.Helper()
@@ -39,7 +39,7 @@ func sleep(d time.Duration) func(context.Context) error {
 
 func TestClosedLoop(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		r := timed(t, Options{Workers: 4}, time.Second, sleep(10*time.Millisecond))
+		r := runTimed(t, Options{Workers: 4}, time.Second, sleep(10*time.Millisecond))
 		if r.All.Done != 400 || r.All.PerSecond != 400 || r.Seconds != 1 || r.NotStarted != 0 || r.Interrupted {
 			t.Errorf("%+v", r)
 		}
@@ -55,7 +55,7 @@ func TestClosedLoop(t *testing.T) {
 // An operation in flight at the end is awaited and counted, but does not add to the throughput.
 func TestLateOperationsAddNoThroughput(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		r := timed(t, Options{Workers: 2}, time.Second, sleep(700*time.Millisecond))
+		r := runTimed(t, Options{Workers: 2}, time.Second, sleep(700*time.Millisecond))
 		if r.All.Done != 4 || r.All.PerSecond != 2 || r.Seconds != 1 {
 			t.Errorf("%+v", r.All)
 		}
@@ -74,7 +74,7 @@ func TestStallDelaysScheduledOperations(t *testing.T) {
 		}
 	}
 	synctest.Test(t, func(t *testing.T) {
-		r := timed(t, Options{Workers: 1, Rate: 100, EvenArrivals: true}, time.Second, stall())
+		r := runTimed(t, Options{Workers: 1, Rate: 100, EvenArrivals: true}, time.Second, stall())
 		if r.All.Done != 99 || r.NotStarted != 0 {
 			t.Fatalf("%d done, %d not started", r.All.Done, r.NotStarted)
 		}
@@ -93,7 +93,7 @@ func TestStallDelaysScheduledOperations(t *testing.T) {
 	// A closed loop suffers from coordinated omission: only one operation observes the stall.
 	synctest.Test(t, func(t *testing.T) {
 		do := stall()
-		r := timed(t, Options{Workers: 1}, time.Second, func(ctx context.Context) error {
+		r := runTimed(t, Options{Workers: 1}, time.Second, func(ctx context.Context) error {
 			time.Sleep(time.Millisecond)
 			return do(ctx)
 		})
@@ -118,7 +118,7 @@ func longerThan(r *Result, edge float64) (n uint64) {
 func TestUnstartedOperations(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var under, most atomic.Int64
-		r := timed(t, Options{Workers: 2, Rate: 10, EvenArrivals: true}, 5*time.Second, func(context.Context) error {
+		r := runTimed(t, Options{Workers: 2, Rate: 10, EvenArrivals: true}, 5*time.Second, func(context.Context) error {
 			most.Store(max(most.Load(), under.Add(1)))
 			time.Sleep(time.Second)
 			under.Add(-1)
@@ -134,10 +134,10 @@ func TestUnstartedOperations(t *testing.T) {
 }
 
 // Unstarted operations are counted without generating each of them.
-func TestFarTooHighARate(t *testing.T) {
+func TestExcessiveRate(t *testing.T) {
 	for _, even := range []bool{true, false} {
 		synctest.Test(t, func(t *testing.T) {
-			r := timed(t, Options{Workers: 1, Rate: 1e8, EvenArrivals: even}, time.Minute, sleep(time.Second))
+			r := runTimed(t, Options{Workers: 1, Rate: 1e8, EvenArrivals: even}, time.Minute, sleep(time.Second))
 			// Random intervals are truncated to whole nanoseconds, so slightly more operations are
 			// due.
 			if r.All.Done != 60 || r.NotStarted < 5_990_000_000 || r.NotStarted > 6_060_000_000 {
@@ -151,7 +151,7 @@ func TestPoisson(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var starts []time.Time
 		o := Options{Workers: 1, Rate: 1000, Seed: 5}
-		r := timed(t, o, 20*time.Second, func(context.Context) error {
+		r := runTimed(t, o, 20*time.Second, func(context.Context) error {
 			starts = append(starts, time.Now())
 			return nil
 		})
@@ -174,7 +174,7 @@ func TestPoisson(t *testing.T) {
 func TestErrorsAreCountedByKind(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		n := 0
-		r := timed(t, Options{Workers: 1}, time.Second, func(context.Context) error {
+		r := runTimed(t, Options{Workers: 1}, time.Second, func(context.Context) error {
 			time.Sleep(10 * time.Millisecond)
 			switch n++; n % 10 {
 			case 1:
@@ -199,7 +199,7 @@ func TestInterrupted(t *testing.T) {
 		synctest.Test(t, func(t *testing.T) {
 			ctx, cancel := context.WithTimeout(t.Context(), 500*time.Millisecond+time.Microsecond)
 			defer cancel()
-			r := timedIn(t, ctx, Options{Workers: 1, Rate: rate, EvenArrivals: true}, time.Minute,
+			r := runTimedContext(t, ctx, Options{Workers: 1, Rate: rate, EvenArrivals: true}, time.Minute,
 				func(ctx context.Context) error {
 					if !sleepUntil(ctx, time.Now().Add(10*time.Millisecond)) {
 						return ctx.Err()
@@ -236,8 +236,8 @@ func TestOptionsAreChecked(t *testing.T) {
 	}
 }
 
-// TestInsertsOfARun checks that every insert is acknowledged, whatever its outcome.
-func TestInsertsOfARun(t *testing.T) {
+// TestEveryInsertIsAcknowledged checks that every insert is acknowledged, whatever its outcome.
+func TestEveryInsertIsAcknowledged(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		items, fail := newItems(t, 100, false), rand.New(rand.NewPCG(1, 1))
 		inserts := uint64(0)

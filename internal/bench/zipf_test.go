@@ -62,7 +62,7 @@ func TestZipfGrows(t *testing.T) {
 	}
 }
 
-func TestZipfOfFew(t *testing.T) {
+func TestZipfWithFewItems(t *testing.T) {
 	rng := rand.New(rand.NewPCG(1, 2))
 	for n := uint64(1); n <= 3; n++ {
 		z, seen := newZipf(n, zipfTheta), map[uint64]bool{}

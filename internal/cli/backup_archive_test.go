@@ -102,7 +102,7 @@ func TestArchiveCommands(t *testing.T) {
 	if was, is := restorable(t, dir, "--key", key), restorable(t, place, "--key", key, "--credentials", credentials); was != is {
 		t.Errorf("%s can be restored, and from the copy %s", was, is)
 	}
-	removeSecond(t, dir)
+	removeSecondLogObject(t, dir)
 	if r := (cli{}).run(t, "backup", "verify", dir, "--key", key); r.code != cmdenv.ExitCheckFailed ||
 		!strings.Contains(r.out, "log segment 2 is missing") {
 		t.Errorf("without an object verify says %d\n%s\n%s", r.code, r.out, r.stderr)
@@ -117,9 +117,9 @@ func restorable(t *testing.T, args ...string) string {
 	return strings.Join(strings.Fields(lines[1])[:4], " ")
 }
 
-// removeSecond removes all packs, and the second log segment of a process that has written at least
+// removeSecondLogObject removes all packs, and the second log segment of a process that has written at least
 // three.
-func removeSecond(t *testing.T, dir string) {
+func removeSecondLogObject(t *testing.T, dir string) {
 	t.Helper()
 	find := func(pattern ...string) []string {
 		found, err := filepath.Glob(filepath.Join(pattern...))

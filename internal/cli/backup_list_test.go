@@ -14,7 +14,7 @@ import (
 
 // list returns the only cluster in the archive. It checks that restore accepts the first and the
 // last second of each range, and rejects the second before it.
-func (c backedUp) list(t *testing.T) listedCluster {
+func (c backedUpCluster) list(t *testing.T) listedCluster {
 	t.Helper()
 	var clusters []listedCluster
 	out := cli{}.must(t, "backup", "list", c.archive, "--key", c.key, "-o", "json")
@@ -41,7 +41,7 @@ func (c backedUp) list(t *testing.T) listedCluster {
 }
 
 func TestBackupList(t *testing.T) {
-	withBackedUpCluster(t, func(t *testing.T, c backedUp) {
+	withBackedUpCluster(t, func(t *testing.T, c backedUpCluster) {
 		for _, command := range []string{"bucket create carts", "bucket create old", "bucket drop old", "set k v"} {
 			c.must(t, strings.Fields(command)...)
 			time.Sleep(10 * time.Second)

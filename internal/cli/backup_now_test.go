@@ -21,14 +21,14 @@ import (
 	"github.com/starling-db/starling/test/memcluster"
 )
 
-// backedUp is a cluster of three nodes whose bucket "default" holds the item "early", which is only
+// backedUpCluster is a cluster of three nodes whose bucket "default" holds the item "early", which is only
 // in the first full backup, and the item "late", which is only in the log.
-type backedUp struct {
+type backedUpCluster struct {
 	cli
 	archive, key string
 }
 
-func withBackedUpCluster(t *testing.T, test func(*testing.T, backedUp)) {
+func withBackedUpCluster(t *testing.T, test func(*testing.T, backedUpCluster)) {
 	s := scenario{dir: t.TempDir()}
 	configure := s.withArchive(t)
 	synctest.Test(t, func(t *testing.T) {
@@ -42,12 +42,12 @@ func withBackedUpCluster(t *testing.T, test func(*testing.T, backedUp)) {
 		time.Sleep(time.Minute)
 		c.must(t, "set", "late", "2")
 		time.Sleep(10 * time.Second)
-		test(t, backedUp{c, filepath.Join(s.dir, "archive"), filepath.Join(s.dir, "key")})
+		test(t, backedUpCluster{c, filepath.Join(s.dir, "archive"), filepath.Join(s.dir, "key")})
 	})
 }
 
 // each applies change to the paths in the cluster's folder that match pattern.
-func (c backedUp) each(t *testing.T, pattern string, change func(path string) error) {
+func (c backedUpCluster) each(t *testing.T, pattern string, change func(path string) error) {
 	t.Helper()
 	paths, err := filepath.Glob(filepath.Join(c.archive, "*", pattern))
 	if err != nil || len(paths) == 0 {
@@ -61,7 +61,7 @@ func (c backedUp) each(t *testing.T, pattern string, change func(path string) er
 }
 
 // restorable returns the ranges that backup status reports, and its exit code.
-func (c backedUp) restorable(t *testing.T) (ranges []struct{ From, Until time.Time }, code int) {
+func (c backedUpCluster) restorable(t *testing.T) (ranges []struct{ From, Until time.Time }, code int) {
 	t.Helper()
 	r := c.run(t, "backup", "status", "-o", "json")
 	var out struct {
@@ -98,7 +98,7 @@ func TestBackupNowAfterLoss(t *testing.T) {
 		"damaged full backups": {"base/*/*/*", truncate},
 	} {
 		t.Run(name, func(t *testing.T) {
-			withBackedUpCluster(t, func(t *testing.T, c backedUp) {
+			withBackedUpCluster(t, func(t *testing.T, c backedUpCluster) {
 				if ranges, code := c.restorable(t); len(ranges) != 1 || code != cmdenv.ExitOK {
 					t.Fatalf("intact archive: %v, exit %d", ranges, code)
 				}
@@ -132,7 +132,7 @@ func TestBackupNowAfterLoss(t *testing.T) {
 }
 
 func TestLostMetadataIsUploadedAgain(t *testing.T) {
-	withBackedUpCluster(t, func(t *testing.T, c backedUp) {
+	withBackedUpCluster(t, func(t *testing.T, c backedUpCluster) {
 		c.each(t, "cluster/*", os.Remove)
 		time.Sleep(3 * time.Minute)
 		c.must(t, "restore", "default", "--at", "latest", "--to", "copy")
@@ -147,7 +147,7 @@ func TestLostMetadataIsUploadedAgain(t *testing.T) {
 }
 
 func TestBackupNowWaitsForNodeThatIsDown(t *testing.T) {
-	withBackedUpCluster(t, func(t *testing.T, c backedUp) {
+	withBackedUpCluster(t, func(t *testing.T, c backedUpCluster) {
 		c.cluster.Nodes[2].Stop()
 		ctx, cancel := context.WithCancel(t.Context())
 		time.AfterFunc(time.Minute, cancel)
@@ -181,7 +181,7 @@ func TestBackupNowRefuses(t *testing.T) {
 
 // The first log object of an idle node after a loss ends after the request for the full backup.
 func TestBackupNowRightAfterLossInAnIdleCluster(t *testing.T) {
-	withBackedUpCluster(t, func(t *testing.T, c backedUp) {
+	withBackedUpCluster(t, func(t *testing.T, c backedUpCluster) {
 		for i := range 5 {
 			c.each(t, "log", os.RemoveAll)
 			time.Sleep(3*time.Second + time.Duration(i)*200*time.Millisecond)

@@ -144,7 +144,7 @@ func TestRestoreInterrupted(t *testing.T) {
 }
 
 func TestCancelRestoreReportsSuccess(t *testing.T) {
-	withBackedUpCluster(t, func(t *testing.T, c backedUp) {
+	withBackedUpCluster(t, func(t *testing.T, c backedUpCluster) {
 		ctx, interrupt := context.WithCancel(t.Context())
 		time.AfterFunc(100*time.Millisecond, interrupt)
 		cli{cluster: c.cluster, ctx: ctx}.run(t, "restore", "default", "--at", "latest", "--to", "copy", "--apply")

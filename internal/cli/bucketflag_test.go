@@ -33,7 +33,7 @@ var bucketCommands = map[string]struct{ args, evidence string }{
 
 // TestEveryBucketCommandAcceptsTheFlag walks the command tree, so that it covers future commands.
 func TestEveryBucketCommandAcceptsTheFlag(t *testing.T) {
-	for _, cmd := range bareTree() {
+	for _, cmd := range defaultCommandTree() {
 		name, flag := commandName(cmd), cmd.Flags().Lookup("bucket")
 		_, arguments, _ := strings.Cut(cmd.Use, " ")
 		positional := strings.Contains(arguments, "BUCKET") || strings.HasPrefix(name, "bucket ") && arguments != ""
@@ -94,7 +94,7 @@ func TestBucketFlagSelectsTheBucket(t *testing.T) {
 			{"import -b counts ", defaultFiles, nil},
 			{"import -b counts rows.csv ", noFiles, nil},
 		} {
-			got, directive := c.completed(t, strings.Split(test.line, " ")...)
+			got, directive := c.runCompletion(t, strings.Split(test.line, " ")...)
 			if !slices.Equal(got, test.want) || directive != test.directive {
 				t.Errorf("%q completes to %q %s, want %q %s", test.line, got, directive, test.want, test.directive)
 			}

@@ -15,9 +15,9 @@ import (
 	"github.com/starling-db/starling/test/proctest"
 )
 
-// completed returns the completions of the last word of a command line, without descriptions, and
+// runCompletion returns the completions of the last word of a command line, without descriptions, and
 // the directive.
-func (c cli) completed(t *testing.T, words ...string) (candidates []string, directive string) {
+func (c cli) runCompletion(t *testing.T, words ...string) (candidates []string, directive string) {
 	t.Helper()
 	lines := strings.Split(strings.TrimSpace(c.must(t, append([]string{"__complete"}, words...)...)), "\n")
 	for _, line := range lines[:len(lines)-1] {
@@ -80,7 +80,7 @@ func TestCompletion(t *testing.T) {
 			{"completion ", "bash fish powershell zsh", noFiles},
 			{"sta", "status", noFiles},
 		} {
-			got, directive := c.completed(t, strings.Split(test.line, " ")...)
+			got, directive := c.runCompletion(t, strings.Split(test.line, " ")...)
 			text := strings.Join(got, " ")
 			if strings.Contains(test.want, "|") {
 				text = strings.Join(got, "|")
@@ -102,7 +102,7 @@ func TestCompletionWithoutACluster(t *testing.T) {
 	defer func() { _ = silent.Close() }() // the test is over
 	for _, addr := range []string{unusedAddr(t), silent.Addr().String()} {
 		start := time.Now()
-		got, directive := cli{}.completed(t, "scan", "--timeout", "10m", "--addr", addr, "")
+		got, directive := cli{}.runCompletion(t, "scan", "--timeout", "10m", "--addr", addr, "")
 		if len(got) > 0 || directive != noFiles {
 			t.Errorf("%q, %s", got, directive)
 		}

@@ -41,8 +41,8 @@ func startTLSNode(t *testing.T) (node.Addrs, string) {
 	return n.Addrs(), certs
 }
 
-// browser returns an HTTP client that keeps cookies and trusts the cluster's CA.
-func browser(t *testing.T, certs string) *http.Client {
+// newBrowser returns an HTTP client that keeps cookies and trusts the cluster's CA.
+func newBrowser(t *testing.T, certs string) *http.Client {
 	t.Helper()
 	ca, err := os.ReadFile(filepath.Join(certs, "ca.crt"))
 	if err != nil {
@@ -59,8 +59,8 @@ func browser(t *testing.T, certs string) *http.Client {
 	return &http.Client{Transport: transport, Jar: jar}
 }
 
-// read returns a response's status code, its path after redirects, and its body.
-func read(t *testing.T, reply *http.Response, err error) (int, string, string) {
+// readResponse returns a response's status code, its path after redirects, and its body.
+func readResponse(t *testing.T, reply *http.Response, err error) (int, string, string) {
 	t.Helper()
 	if err != nil {
 		t.Fatal(err)
@@ -105,32 +105,32 @@ func TestConsoleEnforcesPermissions(t *testing.T) {
 			"/buckets": "default", "/events": "lacks the view permission",
 		},
 	} {
-		b := browser(t, certs)
+		b := newBrowser(t, certs)
 		reply, err := b.Get(base + "/nodes")
-		if _, path, page := read(t, reply, err); path != "/login" || strings.Contains(page, "n1") {
+		if _, path, page := readResponse(t, reply, err); path != "/login" || strings.Contains(page, "n1") {
 			t.Errorf("a stranger gets %s: %s", path, page)
 		}
 		reply, err = b.PostForm(base+"/login", url.Values{"user": {user}, "password": {"wrong horse battery"}})
-		if code, _, page := read(t, reply, err); code != http.StatusForbidden ||
+		if code, _, page := readResponse(t, reply, err); code != http.StatusForbidden ||
 			!strings.Contains(page, "incorrect user name or password") {
 			t.Errorf("a wrong password: %d %s", code, page)
 		}
 		reply, err = b.PostForm(base+"/login", url.Values{"user": {user}, "password": {password}, "to": {"/buckets"}})
-		if code, path, page := read(t, reply, err); code != http.StatusOK || path != "/buckets" {
+		if code, path, page := readResponse(t, reply, err); code != http.StatusOK || path != "/buckets" {
 			t.Fatalf("a login of %s: %d, at %s\n%s", user, code, path, page)
 		}
 		for path, text := range want {
 			reply, err := b.Get(base + path)
-			if _, _, page := read(t, reply, err); !strings.Contains(page, text) {
+			if _, _, page := readResponse(t, reply, err); !strings.Contains(page, text) {
 				t.Errorf("%s, %s lacks %q:\n%s", user, path, text, page)
 			}
 		}
 		reply, err = b.PostForm(base+"/logout", nil)
-		if _, path, _ := read(t, reply, err); path != "/login" {
+		if _, path, _ := readResponse(t, reply, err); path != "/login" {
 			t.Errorf("a logout ends at %s", path)
 		}
 		reply, err = b.Get(base + "/buckets")
-		if _, path, _ := read(t, reply, err); path != "/login" {
+		if _, path, _ := readResponse(t, reply, err); path != "/login" {
 			t.Errorf("%s is still logged in: %s", user, path)
 		}
 	}

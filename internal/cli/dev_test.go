@@ -93,7 +93,7 @@ func TestDevWithArchive(t *testing.T) {
 }
 
 // When a node leaves a dev cluster, the others keep running, and a later dev restarts without it.
-func TestDevGoesOnWithoutANode(t *testing.T) {
+func TestDevContinuesAfterNodeLeaves(t *testing.T) {
 	long.Test(t)
 	dir := filepath.Join(t.TempDir(), "dev")
 	d := startDev(t, "--dir", dir, "--nodes", "4")

@@ -35,7 +35,7 @@ import (
 // words of a paragraph. Each case provokes its problem and returns the doctor's output, which must
 // contain the key and the text listed with it.
 var (
-	startTroubles = map[string]struct {
+	startupProblems = map[string]struct {
 		provoke func(*testing.T) string
 		helps   string
 	}{
@@ -43,30 +43,30 @@ var (
 		"port:":                                    {portTaken, "choose another address with --peer-addr"},
 		"is in use by another process":             {directoryTaken, "the node is already running"},
 		"belongs to cluster":                       {otherCluster, "--cluster"},
-		"has format":                               {laterFormat, "use the Starling version that wrote the data"},
+		"has format":                               {newerFormat, "use the Starling version that wrote the data"},
 		"features of a newer version":              {newerMetadata, "the same version as the other nodes"},
 		"restore the whole directory":              {damagedIdentity, "replace the old cluster member with this node"},
-		"no space left on":                         {fullAtStart, "free up space"},
+		"no space left on":                         {diskFullAtStartup, "free up space"},
 		"no network interface has a usable":        {noInterface, "set --client-advertise"},
 		"waiting for more nodes":                   {tooFewBootstrapNodes, "start the other nodes"},
 		"waiting for the bootstrap node":           {noBootstrapNode, "start the bootstrap node"},
 		"two nodes have the name":                  {sameNames, "a unique --name"},
-		"another --bootstrap-expect":               {otherExpectation, "same --bootstrap-expect"},
-		"not in a cluster yet; add it":             {noExpectation, "bootstrap a cluster first"},
-		"found no node of this cluster":            {nobodyAtJoin, "set --join"},
+		"another --bootstrap-expect":               {mismatchedBootstrapExpect, "same --bootstrap-expect"},
+		"not in a cluster yet; add it":             {noBootstrapExpect, "bootstrap a cluster first"},
+		"found no node of this cluster":            {unreachableSeed, "set --join"},
 		"not in the existing cluster yet":          {notYetJoined, "starling cluster join"},
 		"another node of the cluster has the name": {nameTaken, "use a different --name"},
 		"waiting to reach another member":          {metadataLost, "a running member to --join"},
 	}
-	laterTroubles = []string{
+	runtimeProblems = []string{
 		"Clock skew", "Full disk", "Disk failure", "Quorum errors", "Growing hint backlog",
 		"Overload", "Process stalls",
 	}
 )
 
 var (
-	saidInManual      = regexp.MustCompile("(?m)^\\| (`.*?|The system error .*?) \\|")
-	paragraphInManual = regexp.MustCompile(`(?m)^### (.*)$`)
+	documentedMessagePattern = regexp.MustCompile("(?m)^\\| (`.*?|The system error .*?) \\|")
+	documentedHeadingPattern = regexp.MustCompile(`(?m)^### (.*)$`)
 )
 
 // documentedProblems returns the "Common problems" section of the troubleshooting guide.
@@ -87,13 +87,13 @@ func documentedProblems(t *testing.T) string {
 // TestDoctorCoversDocumentedProblems checks that the cases match the troubleshooting guide.
 func TestDoctorCoversDocumentedProblems(t *testing.T) {
 	manual := documentedProblems(t)
-	rows := saidInManual.FindAllStringSubmatch(manual, -1)
-	if len(rows) != len(startTroubles) {
-		t.Errorf("the manual has %d messages, and %d are provoked", len(rows), len(startTroubles))
+	rows := documentedMessagePattern.FindAllStringSubmatch(manual, -1)
+	if len(rows) != len(startupProblems) {
+		t.Errorf("the manual has %d messages, and %d are provoked", len(rows), len(startupProblems))
 	}
 	for _, row := range rows {
 		provoked := false
-		for part := range startTroubles {
+		for part := range startupProblems {
 			provoked = provoked || strings.Contains(row[1], part)
 		}
 		if !provoked {
@@ -101,19 +101,19 @@ func TestDoctorCoversDocumentedProblems(t *testing.T) {
 		}
 	}
 	var paragraphs []string
-	for _, p := range paragraphInManual.FindAllStringSubmatch(manual, -1) {
+	for _, p := range documentedHeadingPattern.FindAllStringSubmatch(manual, -1) {
 		paragraphs = append(paragraphs, p[1])
 	}
 	if want := append([]string{
 		"A node does not start", "The cluster does not bootstrap",
-	}, laterTroubles...); !slices.Equal(paragraphs, want) {
+	}, runtimeProblems...); !slices.Equal(paragraphs, want) {
 		t.Errorf("the manual has %q, and these are provoked: %q", paragraphs, want)
 	}
 }
 
 func TestDoctorFindsStartupProblems(t *testing.T) {
 	longParallel(t)
-	for says, trouble := range startTroubles {
+	for says, trouble := range startupProblems {
 		t.Run(says, func(t *testing.T) {
 			t.Parallel()
 			got := trouble.provoke(t)
@@ -153,7 +153,7 @@ func examineStart(t *testing.T, c config.Config, environ ...string) string {
 }
 
 // A new and a used directory both pass, and neither is modified.
-func TestDoctorLeavesTheNodeAsItIs(t *testing.T) {
+func TestDoctorDoesNotModifyNode(t *testing.T) {
 	longParallel(t)
 	c := testConfig(t, "a")
 	c.BootstrapExpect = 1
@@ -240,7 +240,7 @@ func editIdentity(t *testing.T, c config.Config, change func([]byte) []byte) {
 	}
 }
 
-func laterFormat(t *testing.T) string {
+func newerFormat(t *testing.T) string {
 	c := usedDirectory(t)
 	editIdentity(t, c, func(b []byte) []byte { return bytes.Replace(b, []byte("format: 1"), []byte("format: 99"), 1) })
 	return examineStart(t, c)
@@ -289,7 +289,7 @@ func newerMetadata(t *testing.T) string {
 	return examineStart(t, c)
 }
 
-func fullAtStart(t *testing.T) string {
+func diskFullAtStartup(t *testing.T) string {
 	c := usedDirectory(t)
 	aside := c.Dir
 	c.Dir = t.TempDir()
@@ -348,9 +348,9 @@ func examineCluster(t *testing.T, addrs node.Addrs, says string) (got string) {
 	return got
 }
 
-// freeGossip returns a free gossip address, for a node whose address others must know before it
+// freeGossipAddr returns a free gossip address, for a node whose address others must know before it
 // starts.
-func freeGossip(t *testing.T) string {
+func freeGossipAddr(t *testing.T) string {
 	t.Helper()
 	l, err := net.Listen("tcp", "127.0.0.1:0")
 	if err != nil {
@@ -364,7 +364,7 @@ func freeGossip(t *testing.T) string {
 func bootstrapConfig(t *testing.T, expect int) config.Config {
 	t.Helper()
 	c := testConfig(t, "a")
-	c.GossipAddr, c.BootstrapExpect = freeGossip(t), expect
+	c.GossipAddr, c.BootstrapExpect = freeGossipAddr(t), expect
 	c.Join = []string{c.GossipAddr}
 	return c
 }
@@ -390,7 +390,7 @@ func sameNames(t *testing.T) string {
 	return examineCluster(t, addrs, "two nodes")
 }
 
-func otherExpectation(t *testing.T) string {
+func mismatchedBootstrapExpect(t *testing.T) string {
 	first := bootstrapConfig(t, 2)
 	addrs, _ := startNode(t, first)
 	second := testConfig(t, "b")
@@ -399,20 +399,20 @@ func otherExpectation(t *testing.T) string {
 	return examineCluster(t, addrs, "another --bootstrap-expect")
 }
 
-func noExpectation(t *testing.T) string {
+func noBootstrapExpect(t *testing.T) string {
 	addrs, _ := startNode(t, testConfig(t, "a"))
 	return examineCluster(t, addrs, "not in a cluster yet")
 }
 
-func nobodyAtJoin(t *testing.T) string {
+func unreachableSeed(t *testing.T) string {
 	c := testConfig(t, "a")
 	c.Join = []string{unusedAddr(t)}
 	addrs, _ := startNode(t, c)
 	return examineCluster(t, addrs, "found no node")
 }
 
-// joining starts a node with the given name next to a single-node cluster.
-func joining(t *testing.T, name string) node.Addrs {
+// startJoiningNode starts a node with the given name next to a single-node cluster.
+func startJoiningNode(t *testing.T, name string) node.Addrs {
 	t.Helper()
 	first := bootstrapConfig(t, 1)
 	addrs, _ := startNode(t, first)
@@ -424,10 +424,12 @@ func joining(t *testing.T, name string) node.Addrs {
 }
 
 func notYetJoined(t *testing.T) string {
-	return examineCluster(t, joining(t, "b"), "existing cluster")
+	return examineCluster(t, startJoiningNode(t, "b"), "existing cluster")
 }
 
-func nameTaken(t *testing.T) string { return examineCluster(t, joining(t, "a"), "has the name") }
+func nameTaken(t *testing.T) string {
+	return examineCluster(t, startJoiningNode(t, "a"), "has the name")
+}
 
 func metadataLost(t *testing.T) string {
 	c := usedDirectory(t)
@@ -436,8 +438,8 @@ func metadataLost(t *testing.T) string {
 	return examineCluster(t, addrs, "waiting to reach")
 }
 
-// expect checks that the doctor reports a problem and its remedy.
-func expect(t *testing.T, addrs node.Addrs, says, helps string) {
+// expectDiagnosis checks that the doctor reports a problem and its remedy.
+func expectDiagnosis(t *testing.T, addrs node.Addrs, says, helps string) {
 	t.Helper()
 	if got := examineCluster(t, addrs, says); !strings.Contains(got, says) || !strings.Contains(got, helps) {
 		t.Errorf("the doctor does not say %q and %q:\n%s", says, helps, got)
@@ -477,20 +479,20 @@ func TestDoctorFindsRuntimeProblems(t *testing.T) {
 	client := cli{environ: []string{"STARLING_ADDR=" + asked.Client}}
 
 	ahead.Store(int64(10 * time.Second))
-	expect(t, asked, "its clock differs by", "correct the clock")
-	expect(t, asked, "c has had ", "swapping")
+	expectDiagnosis(t, asked, "its clock differs by", "correct the clock")
+	expectDiagnosis(t, asked, "c has had ", "swapping")
 
 	broken.Store(true)
 	for n := 0; nodes[1].Err() == nil && n < 1000; n++ {
 		client.run(t, "set", fmt.Sprint("item-", n), "x", "-w", "one")
 	}
-	expect(t, asked, "b has stopped", "run starling doctor node")
-	expect(t, asked, "other nodes store hints for any writes that it misses", "starling cluster replace b")
+	expectDiagnosis(t, asked, "b has stopped", "run starling doctor node")
+	expectDiagnosis(t, asked, "other nodes store hints for any writes that it misses", "starling cluster replace b")
 
 	if err := servercmd.CloseNode(nodes[2], 0); err != nil {
 		t.Fatal(err)
 	}
-	expect(t, asked, "2 nodes are down, so a quorum may be unavailable for items that have two replicas on those nodes",
+	expectDiagnosis(t, asked, "2 nodes are down, so a quorum may be unavailable for items that have two replicas on those nodes",
 		"starling ring KEY")
 }
 
@@ -499,7 +501,7 @@ func TestDoctorFindsAFullDisk(t *testing.T) {
 	c := bootstrapConfig(t, 1)
 	c.DiskReserve = 1 << 50
 	addrs, _ := startNode(t, c)
-	expect(t, addrs, "in reserve", "free up space on the node's disk")
+	expectDiagnosis(t, addrs, "in reserve", "free up space on the node's disk")
 }
 
 func TestDoctorFindsOverload(t *testing.T) {
@@ -516,5 +518,5 @@ func TestDoctorFindsOverload(t *testing.T) {
 	})
 	defer load.Wait()
 	defer stop()
-	expect(t, addrs, "is overloaded", "add nodes")
+	expectDiagnosis(t, addrs, "is overloaded", "add nodes")
 }

@@ -13,7 +13,7 @@ import (
 // Every duration flag in the command tree, including the server's settings, accepts days.
 func TestDurationFlagsAcceptDays(t *testing.T) {
 	checked := 0
-	for _, cmd := range bareTree() {
+	for _, cmd := range defaultCommandTree() {
 		if help := helpText(cmd, false); strings.Contains(help, "(default 0s)") && !hasSettings(cmd.Flags()) {
 			t.Errorf("%s: the help shows a zero default:\n%s", cmd.CommandPath(), help)
 		}

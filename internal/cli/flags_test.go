@@ -55,7 +55,7 @@ var globalProbes = probes{
 
 // Every command has a case, and every one of its flags has a probe.
 func TestFlagCasesAreComplete(t *testing.T) {
-	root := bareTree()[0]
+	root := defaultCommandTree()[0]
 	root.InitDefaultHelpCmd()
 	settings := pflag.NewFlagSet("", pflag.ContinueOnError)
 	config.AddFlags(settings)

@@ -90,10 +90,10 @@ var (
 		"--read all": `"r":` + allLevel, "--write all": `"w":` + allLevel, "--durability memory": "DURABILITY_MEMORY",
 		"--ttl 7h": `"25200000"`, "--rpo 7s": `"rpoMs":"7000"`, "--rto 7s": `"rtoMs":"7000"`,
 	}
-	rightsProbes  = probes{"--bucket other": onItem, "--prefix p": `"prefix":"cA=="`}
-	holderProbes  = all(bucketProbes, probes{"--token 1": "token must be 16 hex digits"})
-	acquireProbes = all(bucketProbes, probes{"--ttl 7h": `"ms":"25201000"`})
-	archiveProbes = all(probes{"--key $DIR/missing": "/missing"}, testedIn("backup_archive_test.go", "--credentials"),
+	permissionProbes = probes{"--bucket other": onItem, "--prefix p": `"prefix":"cA=="`}
+	holderProbes     = all(bucketProbes, probes{"--token 1": "token must be 16 hex digits"})
+	acquireProbes    = all(bucketProbes, probes{"--ttl 7h": `"ms":"25201000"`})
+	archiveProbes    = all(probes{"--key $DIR/missing": "/missing"}, testedIn("backup_archive_test.go", "--credentials"),
 		s3Probes)
 	s3Probes = probes{
 		"--credentials-source container": "requires an s3:// location",
@@ -227,8 +227,8 @@ var flagCases = map[string]flagCase{
 		testedIn("cluster_scale_test.go", "--dry-run", "--wait"))},
 
 	"user list":     {},
-	"user grant":    {args: "app read --bucket default", flags: rightsProbes},
-	"user revoke":   {args: "app read --bucket default", flags: rightsProbes},
+	"user grant":    {args: "app read --bucket default", flags: permissionProbes},
+	"user revoke":   {args: "app read --bucket default", flags: permissionProbes},
 	"user key":      {args: "app", flags: testedIn("accesskey_test.go", "--ttl")},
 	"user token":    {args: "app", flags: testedIn("../../test/proctest/login_test.go", "--ttl")},
 	"user password": {args: "app", flags: probes{"--remove": accepted}},

@@ -19,8 +19,8 @@ import (
 	"github.com/starling-db/starling/internal/cli/cmdflag"
 )
 
-// bareTree returns the command tree for an empty environment.
-func bareTree() []*cobra.Command {
+// defaultCommandTree returns the command tree for an empty environment.
+func defaultCommandTree() []*cobra.Command {
 	return cmdflag.AllCommands(rootCommand(cmdenv.New(cmdenv.Streams{
 		Out: &strings.Builder{}, Err: &strings.Builder{},
 	})))
@@ -28,7 +28,7 @@ func bareTree() []*cobra.Command {
 
 // Every command has a description and an example.
 func TestHelp(t *testing.T) {
-	for _, cmd := range bareTree() {
+	for _, cmd := range defaultCommandTree() {
 		path := cmd.CommandPath()
 		if cmd.Short == "" || cmd.Long == "" || cmd.Example == "" {
 			t.Errorf("%s: a command needs Short, Long and Example", path)
@@ -50,7 +50,7 @@ func TestHelp(t *testing.T) {
 // terminal, because help written to a pipe omits nothing.
 func TestHelpFitsOnAScreen(t *testing.T) {
 	const lines = 40
-	for _, cmd := range bareTree() {
+	for _, cmd := range defaultCommandTree() {
 		cmd.InitDefaultHelpFlag()
 		for _, terminal := range []bool{true, false} {
 			text := helpText(cmd, terminal)
@@ -123,7 +123,7 @@ func TestSuggestions(t *testing.T) {
 
 // Every example is valid: its command and flags exist, and it has the right number of arguments.
 func TestExamples(t *testing.T) {
-	for _, cmd := range bareTree() {
+	for _, cmd := range defaultCommandTree() {
 		lines := exampleCommands(cmd.Example)
 		if len(lines) == 0 {
 			t.Errorf("%s: no example is a command of this binary: %s", cmd.CommandPath(), cmd.Example)
@@ -227,7 +227,7 @@ func TestMan(t *testing.T) {
 	cli{}.must(t, "man", dir)
 	cli{environ: []string{"STARLING_ADDR=elsewhere:1", "STARLING_HTTP_ADDR=elsewhere:2"}}.must(t, "man", again)
 	var pages []string
-	for _, cmd := range bareTree() {
+	for _, cmd := range defaultCommandTree() {
 		page := strings.ReplaceAll(cmd.CommandPath(), " ", "-") + ".1"
 		pages = append(pages, page)
 		text, err := os.ReadFile(filepath.Join(dir, page))

@@ -72,8 +72,8 @@ func TestImportAndExport(t *testing.T) {
 	})
 }
 
-// versions returns the number of items in a bucket, keyed by their version count.
-func versions(t *testing.T, c cli, bucket string) map[int]int {
+// countItemsByVersions returns the number of items in a bucket, keyed by their version count.
+func countItemsByVersions(t *testing.T, c cli, bucket string) map[int]int {
 	t.Helper()
 	counts := make(map[int]int)
 	for line := range strings.Lines(c.must(t, "scan", bucket, "-o", "json")) {
@@ -101,11 +101,11 @@ func TestImportTwiceLeavesOneVersion(t *testing.T) {
 		if report.Rows != 193 || report.Replaced != 193 || report.Failed != 0 || !report.Complete {
 			t.Fatalf("%+v", report)
 		}
-		if got := versions(t, c, "unicode"); got[1] != 193 || len(got) != 1 {
+		if got := countItemsByVersions(t, c, "unicode"); got[1] != 193 || len(got) != 1 {
 			t.Fatalf("items by their number of versions: %v", got)
 		}
 		importSample(t, c, "--keep-siblings")
-		if got := versions(t, c, "unicode"); got[2] != 193 || len(got) != 1 {
+		if got := countItemsByVersions(t, c, "unicode"); got[2] != 193 || len(got) != 1 {
 			t.Fatalf("with --keep-siblings: %v", got)
 		}
 	})
@@ -113,7 +113,7 @@ func TestImportTwiceLeavesOneVersion(t *testing.T) {
 
 // In a linearizable bucket, an item is written once even if the export has siblings, and it is not
 // read back.
-func TestImportIntoALinearBucket(t *testing.T) {
+func TestImportIntoLinearizableBucket(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		cluster := memcluster.Start(t, 3)
 		c := cli{cluster: cluster}
@@ -201,8 +201,8 @@ func TestImportReportsLines(t *testing.T) {
 	})
 }
 
-// puts returns the number of Put calls that the cluster has received.
-func puts(c *memcluster.Cluster) int {
+// countPuts returns the number of Put calls that the cluster has received.
+func countPuts(c *memcluster.Cluster) int {
 	n := 0
 	for _, node := range c.Nodes {
 		n += node.Calls("Put")
@@ -234,7 +234,7 @@ func TestImportResumes(t *testing.T) {
 			t.Fatalf("line %d ends at %d, want %d", state.Line, state.Offset, want)
 		}
 
-		before := puts(cluster)
+		before := countPuts(cluster)
 		c := cli{cluster: cluster}
 		r = c.run(t, args...)
 		if r.code != cmdenv.ExitOK ||
@@ -243,10 +243,10 @@ func TestImportResumes(t *testing.T) {
 		}
 		// Lines after the checkpoint may already be stored, and then take two more writes to
 		// replace.
-		if sent, left := puts(cluster)-before, len(lines)-state.Line; sent < left || sent > left+2*(100-state.Line)+20 {
+		if sent, left := countPuts(cluster)-before, len(lines)-state.Line; sent < left || sent > left+2*(100-state.Line)+20 {
 			t.Errorf("%d items sent for %d lines that were left", sent, left)
 		}
-		if got := versions(t, c, "unicode"); got[1] != len(lines) || len(got) != 1 {
+		if got := countItemsByVersions(t, c, "unicode"); got[1] != len(lines) || len(got) != 1 {
 			t.Fatalf("items by their number of versions: %v", got)
 		}
 		if _, err := os.Stat(path + importStateSuffix); !os.IsNotExist(err) {
@@ -280,7 +280,7 @@ func TestImportStopsWithoutAQuorumAndResumes(t *testing.T) {
 		}
 		cluster.Intercept(nil)
 		c.must(t, args...)
-		if got := versions(t, c, "unicode"); got[1] != 193 {
+		if got := countItemsByVersions(t, c, "unicode"); got[1] != 193 {
 			t.Fatalf("%v", got)
 		}
 	})
@@ -301,7 +301,7 @@ func TestImportRestartsInRecreatedBucket(t *testing.T) {
 		c.must(t, "bucket", "drop", "unicode")
 		c.must(t, "bucket", "create", "unicode")
 		c.must(t, args...)
-		if got := versions(t, c, "unicode"); got[1] != len(lines) {
+		if got := countItemsByVersions(t, c, "unicode"); got[1] != len(lines) {
 			t.Errorf("the new bucket has %d of %d items", got[1], len(lines))
 		}
 	})
@@ -322,7 +322,7 @@ func TestImportRetries(t *testing.T) {
 		if r := importSample(t, c); r.code != cmdenv.ExitOK || !strings.Contains(r.stderr, "0 failed") {
 			t.Fatalf("exit %d: %s", r.code, r.stderr)
 		}
-		if got := versions(t, c, "unicode"); got[1] != 193 || len(got) != 1 {
+		if got := countItemsByVersions(t, c, "unicode"); got[1] != 193 || len(got) != 1 {
 			t.Fatalf("%v", got)
 		}
 	})

@@ -53,7 +53,7 @@ func TestImportReplacesVersionThatCoordinatorMissed(t *testing.T) {
 				}
 			}
 			c.must(t, "import", bucket, "-", "--partition-key", "id", "--sort-key", "sort")
-			if got := versions(t, c, bucket); got[1] != 1 || len(got) != 1 {
+			if got := countItemsByVersions(t, c, bucket); got[1] != 1 || len(got) != 1 {
 				t.Errorf("%s: items by their number of versions: %v", bucket, got)
 			}
 		}

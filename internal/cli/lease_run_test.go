@@ -27,13 +27,13 @@ import (
 // leaseProcess is a running starling lease run.
 type leaseProcess struct {
 	*exec.Cmd
-	path string // a FIFO that only the command and its children write to
-	out  *os.File
-	said strings.Builder
+	path       string // a FIFO that only the command and its children write to
+	out        *os.File
+	stderrText strings.Builder
 }
 
-// runs reports whether the command or any of its children is still running.
-func (l *leaseProcess) runs(t *testing.T) bool {
+// isRunning reports whether the command or any of its children is still running.
+func (l *leaseProcess) isRunning(t *testing.T) bool {
 	t.Helper()
 	raw, err := l.out.SyscallConn()
 	if err != nil {
@@ -49,8 +49,8 @@ func (l *leaseProcess) runs(t *testing.T) bool {
 	return errors.Is(failed, syscall.EAGAIN)
 }
 
-// end waits until the command and its children have exited.
-func (l *leaseProcess) end(t *testing.T) {
+// waitForCommand waits until the command and its children have exited.
+func (l *leaseProcess) waitForCommand(t *testing.T) {
 	t.Helper()
 	if _, err := io.Copy(io.Discard, l.out); err != nil {
 		t.Error(err)
@@ -67,7 +67,7 @@ func runLeased(t *testing.T, cluster *clienttest.Cluster, script string, flags .
 	l := &leaseProcess{path: filepath.Join(t.TempDir(), "out")}
 	l.Cmd = exec.Command(binary,
 		slices.Concat([]string{"lease", "run"}, flags, []string{"--", "sh", "-c", `exec >"$OUT"; ` + script})...)
-	l.Env, l.Stderr = append(os.Environ(), "STARLING_ADDR="+strings.Join(cluster.Addrs(), ","), "OUT="+l.path), &l.said
+	l.Env, l.Stderr = append(os.Environ(), "STARLING_ADDR="+strings.Join(cluster.Addrs(), ","), "OUT="+l.path), &l.stderrText
 	if err := errors.Join(syscall.Mkfifo(l.path, 0o600), l.Start()); err != nil {
 		t.Fatal(err)
 	}
@@ -75,8 +75,8 @@ func runLeased(t *testing.T, cluster *clienttest.Cluster, script string, flags .
 	return l
 }
 
-// first returns the first and only line that the command writes to the FIFO.
-func (l *leaseProcess) first(t *testing.T) string {
+// readFirstLine returns the first and only line that the command writes to the FIFO.
+func (l *leaseProcess) readFirstLine(t *testing.T) string {
 	t.Helper()
 	var err error
 	if l.out, err = os.Open(l.path); err != nil { // blocks until the command opens the FIFO
@@ -105,29 +105,29 @@ func TestLeaseRun(t *testing.T) {
 	cluster, c := leaseCluster(t)
 	// The command exits on its own and leaves a child running.
 	l := runLeased(t, cluster, `echo $STARLING_LEASE_TOKEN; sleep 1000 & read line; exit 3`, "job")
-	token := l.first(t)
+	token := l.readFirstLine(t)
 	if err := l.Wait(); l.ProcessState.ExitCode() != 3 {
-		t.Errorf("the command ends with 3, and the lease with %v: %s", err, &l.said)
+		t.Errorf("the command ends with 3, and the lease with %v: %s", err, &l.stderrText)
 	}
-	l.end(t)
+	l.waitForCommand(t)
 	if i, err := lease.Get(t.Context(), c, "job"); err != nil || i != nil {
 		t.Errorf("after the command the lease is held by %+v, %v", i, err)
 	}
 	// Signals are forwarded to the command.
 	l = runLeased(t, cluster, `trap "exit 4" USR1; echo $STARLING_LEASE_TOKEN; while :; do sleep 0.1; done`, "job")
-	if next := l.first(t); len(next) != 16 || next <= token {
+	if next := l.readFirstLine(t); len(next) != 16 || next <= token {
 		t.Errorf("token %q came after %q", next, token)
 	}
 	other := runLeased(t, cluster, "true", "job")
 	if err := other.Wait(); other.ProcessState.ExitCode() != cmdenv.ExitPrecondition ||
-		!strings.Contains(other.said.String(), "is held by") {
-		t.Errorf("while another one has the lease: %v: %s", err, &other.said)
+		!strings.Contains(other.stderrText.String(), "is held by") {
+		t.Errorf("while another one has the lease: %v: %s", err, &other.stderrText)
 	}
 	if err := l.Process.Signal(syscall.SIGUSR1); err != nil {
 		t.Fatal(err)
 	}
 	if err := l.Wait(); l.ProcessState.ExitCode() != 4 {
-		t.Errorf("after a signal: %v: %s", err, &l.said)
+		t.Errorf("after a signal: %v: %s", err, &l.stderrText)
 	}
 }
 
@@ -159,7 +159,7 @@ func TestLeaseRunEndsItsCommand(t *testing.T) {
 	} {
 		t.Run(trouble.name, func(t *testing.T) {
 			l := runLeased(t, cluster, ignoresTerm, "job", "--ttl", "2s")
-			guard, err := strconv.Atoi(l.first(t))
+			guard, err := strconv.Atoi(l.readFirstLine(t))
 			if err != nil {
 				t.Fatal(err)
 			}
@@ -173,17 +173,17 @@ func TestLeaseRunEndsItsCommand(t *testing.T) {
 				if err != nil {
 					t.Fatal(err)
 				}
-				if l.runs(t) {
+				if l.isRunning(t) {
 					t.Error("the lease has passed on, and the command runs")
 				}
 				if err := held.Release(); err != nil {
 					t.Error(err)
 				}
 			}
-			l.end(t)
+			l.waitForCommand(t)
 			_ = l.Process.Signal(syscall.SIGCONT) // resume the wrapper if it was stopped
 			if err := l.Wait(); l.ProcessState.ExitCode() != trouble.code {
-				t.Errorf("exit code %d, %v: %s", l.ProcessState.ExitCode(), err, &l.said)
+				t.Errorf("exit code %d, %v: %s", l.ProcessState.ExitCode(), err, &l.stderrText)
 			}
 		})
 	}
@@ -196,20 +196,20 @@ func TestLeaseRunWithoutCluster(t *testing.T) {
 		"a", "--ttl", "3s")
 	rude := runLeased(t, cluster, ignoresTerm, "b", "--ttl", "3s")
 	alone := runLeased(t, cluster, ignoresTerm, "c", "--ttl", "3s") // its guard is stopped
-	polite.first(t)
-	rude.first(t)
-	guard, err := strconv.Atoi(alone.first(t))
+	polite.readFirstLine(t)
+	rude.readFirstLine(t)
+	guard, err := strconv.Atoi(alone.readFirstLine(t))
 	if err := errors.Join(err, syscall.Kill(guard, syscall.SIGSTOP)); err != nil {
 		t.Fatal(err)
 	}
 	cluster.Kill(0)
 	for _, l := range []*leaseProcess{polite, rude, alone} {
-		l.end(t)
+		l.waitForCommand(t)
 		if err := l.Wait(); l.ProcessState.ExitCode() != cmdenv.ExitPrecondition {
-			t.Errorf("%v: %s", err, &l.said)
+			t.Errorf("%v: %s", err, &l.stderrText)
 		}
 	}
-	if !strings.Contains(polite.said.String(), "asked") {
-		t.Errorf("the command was not asked to end: %s", &polite.said)
+	if !strings.Contains(polite.stderrText.String(), "asked") {
+		t.Errorf("the command was not asked to end: %s", &polite.stderrText)
 	}
 }

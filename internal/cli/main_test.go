@@ -38,10 +38,10 @@ type cli struct {
 	stdin   string
 	// terminal makes stdout and stderr count as terminals.
 	terminal bool
-	// shown forces human-readable output without a terminal.
-	shown   bool
-	ctx     context.Context
-	environ []string // additional variables
+	// humanReadable forces human-readable output without a terminal.
+	humanReadable bool
+	ctx           context.Context
+	environ       []string // additional variables
 }
 
 // runResult holds the exit code and the output of a command line.
@@ -65,7 +65,7 @@ func (c cli) run(t testing.TB, args ...string) runResult {
 	}
 	code := run(ctx, args, cmdenv.Streams{
 		In: strings.NewReader(c.stdin), Out: &out, Err: &errs, Environ: environ,
-		IsTerminal: func(io.Writer) bool { return c.terminal }, HumanReadable: c.shown, Dial: dial,
+		IsTerminal: func(io.Writer) bool { return c.terminal }, HumanReadable: c.humanReadable, Dial: dial,
 	})
 	return runResult{code: code, out: out.String(), stderr: errs.String()}
 }

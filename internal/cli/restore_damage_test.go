@@ -26,7 +26,7 @@ func incompressible(seed byte, size int) string {
 
 // damageLog corrupts a block of each log object with at least size bytes, and returns the last
 // name.
-func (c backedUp) damageLog(t *testing.T, size int) (damaged string) {
+func (c backedUpCluster) damageLog(t *testing.T, size int) (damaged string) {
 	c.each(t, "log/*/*/*", func(path string) error {
 		b, err := os.ReadFile(path)
 		if err != nil || len(b) < size {
@@ -44,7 +44,7 @@ func TestDamageFoundByARunningTask(t *testing.T) {
 	s := scenario{dir: t.TempDir()}
 	configure := s.withArchive(t)
 	synctest.Test(t, func(t *testing.T) {
-		c := backedUp{
+		c := backedUpCluster{
 			cli: cli{cluster: memcluster.StartWith(t, configure, "default")}, archive: filepath.Join(s.dir, "archive"),
 		}
 		c.must(t, "backup", "enable")
@@ -73,7 +73,7 @@ func TestPartialRestoreReportsDamagedData(t *testing.T) {
 	s := scenario{dir: t.TempDir()}
 	configure := s.withArchive(t)
 	synctest.Test(t, func(t *testing.T) {
-		c := backedUp{
+		c := backedUpCluster{
 			cli: cli{cluster: memcluster.StartWith(t, configure, "default")}, archive: filepath.Join(s.dir, "archive"),
 		}
 		c.must(t, "backup", "enable")

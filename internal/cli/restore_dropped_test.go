@@ -11,7 +11,7 @@ import (
 
 // The metadata from before a drop still lists the bucket, and restores to later times read it too.
 func TestRestoreOfDroppedBucket(t *testing.T) {
-	withBackedUpCluster(t, func(t *testing.T, c backedUp) {
+	withBackedUpCluster(t, func(t *testing.T, c backedUpCluster) {
 		for _, command := range []string{"bucket create old", "set k v --bucket old", "bucket drop old"} {
 			time.Sleep(time.Until(time.Now().Truncate(time.Second).Add(5200 * time.Millisecond)))
 			c.must(t, strings.Fields(command)...)

@@ -24,7 +24,7 @@ func TestRestoreAcrossSpoolOverflow(t *testing.T) {
 	s := scenario{dir: t.TempDir()}
 	configure := s.withArchive(t)
 	synctest.Test(t, func(t *testing.T) {
-		c := backedUp{archive: filepath.Join(s.dir, "archive"), key: filepath.Join(s.dir, "key")}
+		c := backedUpCluster{archive: filepath.Join(s.dir, "archive"), key: filepath.Join(s.dir, "key")}
 		nodes := 0
 		c.cluster = memcluster.StartWith(t, func(cfg *config.Config) {
 			configure(cfg)

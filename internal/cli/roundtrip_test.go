@@ -15,8 +15,8 @@ import (
 	"github.com/starling-db/starling/test/long"
 )
 
-// anyBytes generates typical stored data: text, lines, JSON and arbitrary bytes.
-func anyBytes(r *rand.Rand, most int) []byte {
+// randomBytes generates typical stored data: text, lines, JSON and arbitrary bytes.
+func randomBytes(r *rand.Rand, most int) []byte {
 	b := make([]byte, r.IntN(most+1))
 	alphabet := []string{"abc \n", "\x00\xff\r\n\"\\", "{}[]:,\"1", "é\u2028😀\ufeff\ufffd"}[r.IntN(4)]
 	for i := range b {
@@ -36,8 +36,8 @@ func TestBytesRoundTrip(t *testing.T) {
 	items := map[string]item{}
 	for len(items) < long.Rounds(1000) {
 		i := item{
-			strconv.Itoa(len(items)) + strings.ReplaceAll(string(anyBytes(r, 20)), "\x00", ""),
-			string(anyBytes(r, 8)), string(anyBytes(r, 200)),
+			strconv.Itoa(len(items)) + strings.ReplaceAll(string(randomBytes(r, 20)), "\x00", ""),
+			string(randomBytes(r, 8)), string(randomBytes(r, 200)),
 		}
 		items[i.key] = i
 		c.stdin = i.value

@@ -45,8 +45,8 @@ func TestScenarios(t *testing.T) {
 				case *pb.DescribeArchiveResponse:
 					s.fakeArchive(r)
 				case *pb.RestoreBucketResponse:
-					if s.vague > 0 {
-						r.ExactMs = r.GetAtMs() + s.vague.Milliseconds()
+					if s.inexactFor > 0 {
+						r.ExactMs = r.GetAtMs() + s.inexactFor.Milliseconds()
 					}
 				}
 				return fakeLags(s.lags)(ctx, method, reply)
@@ -57,13 +57,13 @@ func TestScenarios(t *testing.T) {
 }
 
 type scenario struct {
-	cluster  *memcluster.Cluster
-	lags     map[string]*pb.NodeLag
-	contexts []string // causal contexts printed so far
-	dir      string   // contains the archive and its key
-	loss     time.Duration
-	problem  string // the reported reason for loss
-	vague    time.Duration
+	cluster    *memcluster.Cluster
+	lags       map[string]*pb.NodeLag
+	contexts   []string // causal contexts printed so far
+	dir        string   // contains the archive and its key
+	loss       time.Duration
+	problem    string // the reported reason for loss
+	inexactFor time.Duration
 }
 
 // withArchive creates an archive, and returns a function that configures nodes to use it.
@@ -173,7 +173,7 @@ func (s *scenario) run(t *testing.T, d *datadriven.TestData) string {
 	case "loss":
 		s.loss, s.problem = duration(t, d), d.Input
 	case "vague":
-		s.vague = duration(t, d)
+		s.inexactFor = duration(t, d)
 	case "advance":
 		time.Sleep(duration(t, d))
 	case "fail":
@@ -235,7 +235,7 @@ func (s *scenario) lag(t *testing.T, d *datadriven.TestData) {
 }
 
 func (s *scenario) starling(t *testing.T, d *datadriven.TestData) string {
-	c := cli{cluster: s.cluster, terminal: d.HasArg("terminal"), shown: d.HasArg("shown")}
+	c := cli{cluster: s.cluster, terminal: d.HasArg("terminal"), humanReadable: d.HasArg("shown")}
 	d.MaybeScanArgs(t, "stdin", &c.stdin)
 	line := strings.TrimPrefix(d.Input, "starling ")
 	for i, context := range s.contexts {
@@ -255,9 +255,9 @@ func (s *scenario) starling(t *testing.T, d *datadriven.TestData) string {
 }
 
 var (
-	uuid    = regexp.MustCompile(`[0-9a-f]{8}-[0-9a-f]{4}-7[0-9a-f]{3}-[0-9a-f]{4}-[0-9a-f]{12}`)
-	minted  = regexp.MustCompile(`"actor":"[0-9a-f]{16}","hlc":"[0-9a-f]{16}"`)
-	printed = regexp.MustCompile(`(--context |"context":")([\w-]{20,})`)
+	uuid           = regexp.MustCompile(`[0-9a-f]{8}-[0-9a-f]{4}-7[0-9a-f]{3}-[0-9a-f]{4}-[0-9a-f]{12}`)
+	dotPattern     = regexp.MustCompile(`"actor":"[0-9a-f]{16}","hlc":"[0-9a-f]{16}"`)
+	contextPattern = regexp.MustCompile(`(--context |"context":")([\w-]{20,})`)
 )
 
 // mask replaces the parts of the output that differ between runs.
@@ -267,8 +267,8 @@ func (s *scenario) mask(text string) string {
 	text = regexp.MustCompile(`in \d+\.\d s`).ReplaceAllString(text, "in TIME s")
 	text = strings.ReplaceAll(text, s.dir, "DIR")
 	text = regexp.MustCompile(`latest restorable time is \S+`).ReplaceAllString(text, "latest restorable time is TIME")
-	text = minted.ReplaceAllString(text, `"actor":"ACTOR","hlc":"HLC"`)
-	for _, found := range printed.FindAllStringSubmatch(text, -1) {
+	text = dotPattern.ReplaceAllString(text, `"actor":"ACTOR","hlc":"HLC"`)
+	for _, found := range contextPattern.FindAllStringSubmatch(text, -1) {
 		i := slices.Index(s.contexts, found[2])
 		if i < 0 {
 			i, s.contexts = len(s.contexts), append(s.contexts, found[2])

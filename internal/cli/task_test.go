@@ -97,7 +97,7 @@ func TestTasks(t *testing.T) {
 			t.Errorf("%+v, %v", shown, err)
 		}
 	}
-	if ids, directive := c.completed(t, "task", "show", ""); len(ids) != 4 || ids[0] != list.Tasks[0].ID ||
+	if ids, directive := c.runCompletion(t, "task", "show", ""); len(ids) != 4 || ids[0] != list.Tasks[0].ID ||
 		directive != inOrder {
 		t.Errorf("completion: %v %s", ids, directive)
 	}

@@ -179,7 +179,7 @@ func TestTourFailedCheck(t *testing.T) {
 }
 
 // A server that exits unexpectedly ends the tour at once.
-func TestTourThatLosesAServer(t *testing.T) {
+func TestTourFailsWhenServerExits(t *testing.T) {
 	longTourTest(t)
 	dir := t.TempDir()
 	g := startTour(t, "--pause", "10m", "--keep", "--dir", dir)

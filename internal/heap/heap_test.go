@@ -34,11 +34,11 @@ func TestPercent(t *testing.T) {
 	}
 }
 
-var kept [][]byte
+var liveHeap [][]byte
 
 // When the live heap approaches the target, Tune keeps the heap goal near the target. It restores
 // the previous GC percent when it returns.
-func TestKeep(t *testing.T) {
+func TestTune(t *testing.T) {
 	before := debug.SetGCPercent(100)
 	defer debug.SetGCPercent(before)
 	ctx, cancel := context.WithCancel(t.Context())
@@ -48,9 +48,9 @@ func TestKeep(t *testing.T) {
 		Tune(ctx, 64<<20)
 	}()
 	for range 48 {
-		kept = append(kept, make([]byte, 1<<20))
+		liveHeap = append(liveHeap, make([]byte, 1<<20))
 	}
-	defer func() { kept = nil }()
+	defer func() { liveHeap = nil }()
 	runtime.GC()
 	goal := []metrics.Sample{{Name: "/gc/heap/goal:bytes"}}
 	for deadline := time.Now().Add(time.Minute); ; time.Sleep(50 * time.Millisecond) {

@@ -5,7 +5,7 @@ import (
 	"time"
 )
 
-func TestTextForPeople(t *testing.T) {
+func TestFormatting(t *testing.T) {
 	for n, want := range map[uint64]string{0: "0 B", 1023: "1023 B", 1024: "1.0 KiB", 3 << 29: "1.5 GiB", 1<<64 - 1: "16.0 EiB"} {
 		if got := Bytes(n); got != want {
 			t.Errorf("%d: %q, want %q", n, got, want)

@@ -8,20 +8,20 @@ import (
 	"github.com/starling-db/starling/internal/testcluster/memnet"
 )
 
-// move restarts nodes at new addresses: peers[nodes[n]] moves to host at[n].
-func move(t *testing.T, net *memnet.Network, peers []*peer, nodes, at []int, join ...string) {
+// restartAtHosts restarts nodes at new addresses: peers[nodes[n]] moves to host at[n].
+func restartAtHosts(t *testing.T, net *memnet.Network, peers []*peer, nodes, at []int, join ...string) {
 	t.Helper()
 	for _, i := range nodes {
 		net.Kill(peers[i].addr)
 		peers[i].stop()
 	}
 	for n, i := range nodes {
-		peers[i] = startPeer(t, net, i+1, peerOptions{at: at[n], join: join})
+		peers[i] = startPeer(t, net, i+1, peerOptions{hostNumber: at[n], join: join})
 	}
 }
 
-// foundAt reports whether every peer sees all others as alive at their current addresses.
-func foundAt(peers []*peer) bool {
+// allSeeCurrentAddrs reports whether every peer sees all others as alive at their current addresses.
+func allSeeCurrentAddrs(peers []*peer) bool {
 	for _, p := range peers {
 		for _, o := range peers {
 			if n, _ := p.Node(o.id); p != o && (n.State != Alive || n.Addr != o.addr) {
@@ -40,8 +40,8 @@ func TestTwoNodesSwapAddresses(t *testing.T) {
 		peers := startPeers(t, net, 5, false)
 		defer func() { stopPeers(peers) }()
 		eventually(t, time.Minute, "five nodes meet", func() bool { return allSee(peers, peers, Alive) })
-		move(t, net, peers, []int{3, 4}, []int{5, 4}, hostAddr(1))
-		took := eventually(t, time.Minute, "each is found at the other's address", func() bool { return foundAt(peers) })
+		restartAtHosts(t, net, peers, []int{3, 4}, []int{5, 4}, hostAddr(1))
+		took := eventually(t, time.Minute, "each is found at the other's address", func() bool { return allSeeCurrentAddrs(peers) })
 		t.Logf("found after %s", took)
 	})
 }
@@ -54,8 +54,8 @@ func TestAllNodesChangeAddress(t *testing.T) {
 		peers := startPeers(t, net, 5, true)
 		defer func() { stopPeers(peers) }()
 		eventually(t, time.Minute, "five nodes meet", func() bool { return allSee(peers, peers, Alive) })
-		move(t, net, peers, []int{0, 1, 2, 3, 4}, []int{11, 12, 13, 14, 15}, hostAddr(11))
-		took := eventually(t, time.Minute, "all are found at their new addresses", func() bool { return foundAt(peers) })
+		restartAtHosts(t, net, peers, []int{0, 1, 2, 3, 4}, []int{11, 12, 13, 14, 15}, hostAddr(11))
+		took := eventually(t, time.Minute, "all are found at their new addresses", func() bool { return allSeeCurrentAddrs(peers) })
 		t.Logf("found after %s", took)
 	})
 }
@@ -68,11 +68,11 @@ func TestClonedNodeIsNotMistakenForOriginal(t *testing.T) {
 		peers := startPeers(t, net, 5, false)
 		defer stopPeers(peers)
 		eventually(t, time.Minute, "five nodes meet", func() bool { return allSee(peers, peers, Alive) })
-		clone := startPeer(t, net, 5, peerOptions{at: 55, join: []string{hostAddr(1)}})
+		clone := startPeer(t, net, 5, peerOptions{hostNumber: 55, join: []string{hostAddr(1)}})
 		defer clone.stop()
 		for range 120 {
 			time.Sleep(time.Second)
-			if !foundAt(peers) {
+			if !allSeeCurrentAddrs(peers) {
 				t.Fatal("the copy has taken a node's place, or unsettled it")
 			}
 		}

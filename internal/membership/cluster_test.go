@@ -29,11 +29,11 @@ type peer struct {
 
 // peerOptions overrides the defaults of startPeer.
 type peerOptions struct {
-	cluster   string
-	clusterID []byte
-	join      []string
-	stored    []string
-	at        int // host number; defaults to the node number
+	cluster    string
+	clusterID  []byte
+	join       []string
+	stored     []string
+	hostNumber int // host number; defaults to the node number
 }
 
 var errForeign = errors.New("of another cluster")
@@ -48,7 +48,7 @@ func startPeer(t *testing.T, n *memnet.Network, i int, o peerOptions) *peer {
 	if o.cluster == "" {
 		o.cluster = "test"
 	}
-	at := o.at
+	at := o.hostNumber
 	if at == 0 {
 		at = i
 	}
@@ -146,12 +146,12 @@ func stopPeers(peers []*peer) {
 	for _, p := range peers {
 		p.stop()
 	}
-	settle()
+	waitForProbes()
 }
 
-// settle waits for memberlist's last probes, because all goroutines must exit before a synctest
+// waitForProbes waits for memberlist's last probes, because all goroutines must exit before a synctest
 // bubble ends.
-func settle() { time.Sleep(10 * time.Second) }
+func waitForProbes() { time.Sleep(10 * time.Second) }
 
 // eventually waits in fake time until holds returns true, and returns the elapsed time.
 func eventually(t *testing.T, within time.Duration, what string, holds func() bool) time.Duration {

@@ -44,7 +44,7 @@ func want(t *testing.T, d *Detector, id ring.NodeID, state State, when string) {
 	}
 }
 
-func TestStrangersAreDeadAndSelfIsAlive(t *testing.T) {
+func TestUnknownNodesAreDeadAndSelfIsAlive(t *testing.T) {
 	d, _ := newDetector()
 	want(t, d, nodeID(0), Alive, "self")
 	want(t, d, nodeID(9), Dead, "a stranger")
@@ -110,7 +110,7 @@ func TestProbesBackOff(t *testing.T) {
 	}
 }
 
-func TestGossipsVerdictStands(t *testing.T) {
+func TestGossipStateTakesPrecedence(t *testing.T) {
 	d, _ := newDetector()
 	id := nodeID(1)
 	d.OnGossipAlive(id)
@@ -155,7 +155,7 @@ func TestLocalPauseSuspendsFailureDetection(t *testing.T) {
 	want(t, d, heard, Dead, "a verdict after the grace period")
 }
 
-func TestTrialDuringGraceIsRepeated(t *testing.T) {
+func TestProbeDuringGraceIsRetried(t *testing.T) {
 	d, clock := newDetector()
 	id := nodeID(1)
 	d.OnGossipAlive(id)
@@ -310,7 +310,7 @@ func TestLatencies(t *testing.T) {
 	}
 }
 
-func TestRunTriesSuspects(t *testing.T) {
+func TestRunProbesSuspects(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		d := NewDetector(DetectorOptions{Rand: rand.New(rand.NewPCG(1, 1))})
 		id := nodeID(1)
@@ -394,7 +394,7 @@ func TestSlowNodeIsAvoidedThoughItAnswers(t *testing.T) {
 	}
 }
 
-func TestFarNodeComesBack(t *testing.T) {
+func TestHighLatencyNodeRecovers(t *testing.T) {
 	d, clock := newDetector()
 	id := nodeID(1)
 	d.OnGossipAlive(id)
@@ -406,7 +406,7 @@ func TestFarNodeComesBack(t *testing.T) {
 	want(t, d, id, Alive, "after a trial that took its time")
 }
 
-func TestAnswering(t *testing.T) {
+func TestResponsive(t *testing.T) {
 	d, clock := newDetector()
 	id := nodeID(1)
 	if d.Responsive(id) || !d.Responsive(nodeID(0)) {

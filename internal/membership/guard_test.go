@@ -50,8 +50,8 @@ func socketNode(t *testing.T, i int, cluster string, join ...string) *Membership
 	return m
 }
 
-// soon polls until holds returns true. It uses real time, for tests with real sockets.
-func soon(t *testing.T, what string, holds func() bool) {
+// eventuallyRealTime polls until holds returns true. It uses real time, for tests with real sockets.
+func eventuallyRealTime(t *testing.T, what string, holds func() bool) {
 	t.Helper()
 	for deadline := time.Now().Add(time.Minute); !holds(); time.Sleep(5 * time.Millisecond) {
 		if time.Now().After(deadline) {
@@ -64,8 +64,8 @@ func TestRealSockets(t *testing.T) {
 	a := socketNode(t, 1, "one")
 	b := socketNode(t, 2, "one", a.Addr())
 	foreign := socketNode(t, 3, "two", a.Addr())
-	soon(t, "two nodes did not meet", func() bool { return len(a.Nodes()) == 1 && len(b.Nodes()) == 1 })
-	soon(t, "another cluster's gossip was not counted", func() bool { return a.Stats().ForeignCluster > 0 })
+	eventuallyRealTime(t, "two nodes did not meet", func() bool { return len(a.Nodes()) == 1 && len(b.Nodes()) == 1 })
+	eventuallyRealTime(t, "another cluster's gossip was not counted", func() bool { return a.Stats().ForeignCluster > 0 })
 	if len(foreign.Nodes()) != 0 {
 		t.Errorf("clusters met: %v", foreign.Nodes())
 	}
@@ -88,14 +88,14 @@ func TestRandomBytesAreHarmless(t *testing.T) {
 			_ = c.Close()
 		}
 	}
-	soon(t, "garbage was not counted", func() bool { return m.Stats().InvalidTraffic > 50 })
+	eventuallyRealTime(t, "garbage was not counted", func() bool { return m.Stats().InvalidTraffic > 50 })
 	peer := socketNode(t, 2, "one", m.Addr())
-	soon(t, "the node does not gossip any more", func() bool { return len(peer.Nodes()) == 1 })
+	eventuallyRealTime(t, "the node does not gossip any more", func() bool { return len(peer.Nodes()) == 1 })
 }
 
 // Input with a valid label reaches memberlist, which must tolerate invalid lengths and truncated
 // messages.
-func TestGarbageBehindTheLabelIsHarmless(t *testing.T) {
+func TestGarbageAfterValidLabelIsHarmless(t *testing.T) {
 	m := socketNode(t, 1, "one")
 	label := clusterLabel("one")
 	head := append([]byte{244, byte(len(label))}, label...)
@@ -118,7 +118,7 @@ func TestGarbageBehindTheLabelIsHarmless(t *testing.T) {
 		_ = c.Close()
 	}
 	peer := socketNode(t, 2, "one", m.Addr())
-	soon(t, "the node does not gossip any more", func() bool { return len(peer.Nodes()) == 1 })
+	eventuallyRealTime(t, "the node does not gossip any more", func() bool { return len(peer.Nodes()) == 1 })
 }
 
 func TestSilentStreamsAreBounded(t *testing.T) {
@@ -136,7 +136,7 @@ func TestSilentStreamsAreBounded(t *testing.T) {
 		}
 		open = append(open, c)
 	}
-	soon(t, "streams beyond the bound were not turned away", func() bool { return m.Stats().ExcessStreams >= 20 })
+	eventuallyRealTime(t, "streams beyond the bound were not turned away", func() bool { return m.Stats().ExcessStreams >= 20 })
 	last := open[len(open)-1]
 	_ = last.SetReadDeadline(time.Now().Add(5 * time.Second))
 	if _, err := last.Read(make([]byte, 1)); err != io.EOF && !strings.Contains(err.Error(), "reset") {

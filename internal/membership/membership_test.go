@@ -25,7 +25,7 @@ func lan() *memnet.Network {
 	})
 }
 
-func TestFiveNodesMeet(t *testing.T) {
+func TestFiveNodesDiscoverEachOther(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		peers := startPeers(t, lan(), 5, false)
 		defer stopPeers(peers)
@@ -169,7 +169,7 @@ func TestNodeMovesToAnotherAddress(t *testing.T) {
 		eventually(t, time.Minute, "five nodes meet", func() bool { return allSee(peers, peers, Alive) })
 		net.Kill(peers[4].addr)
 		peers[4].stop()
-		peers[4] = startPeer(t, net, 5, peerOptions{at: 55, join: []string{hostAddr(1)}})
+		peers[4] = startPeer(t, net, 5, peerOptions{hostNumber: 55, join: []string{hostAddr(1)}})
 		took := eventually(t, time.Minute, "it is found at its new address", func() bool {
 			for _, p := range peers[:4] {
 				if n, _ := p.Node(peers[4].id); n.State != Alive || n.Addr != peers[4].addr {
@@ -182,7 +182,7 @@ func TestNodeMovesToAnotherAddress(t *testing.T) {
 	})
 }
 
-func TestSubscribersSeeDeathBetweenLives(t *testing.T) {
+func TestSubscribersSeeDeathBeforeRestart(t *testing.T) {
 	b := eventQueue{events: map[ring.NodeID]event{}, wake: make(chan struct{}, 1)}
 	id := nodeID(1)
 	for _, here := range []bool{true, false, true, true} {
@@ -259,7 +259,7 @@ func TestLeaveAfterContextEnded(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		p := startPeer(t, lan(), 1, peerOptions{})
 		p.stop()
-		settle()
+		waitForProbes()
 		ctx, cancel := context.WithTimeout(t.Context(), time.Second)
 		defer cancel()
 		if err := p.Leave(ctx); !errors.Is(err, context.DeadlineExceeded) {

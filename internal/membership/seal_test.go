@@ -82,8 +82,8 @@ func TestNewNodeLearnsKeys(t *testing.T) {
 	b.UseKeys(ring, all)
 	c := socketNode(t, 3, "one", a.Addr())
 	c.UseKeys(nil, all)
-	soon(t, "the nodes did not meet", func() bool { return len(a.Nodes()) == 2 && len(b.Nodes()) == 2 && len(c.Nodes()) == 2 })
-	soon(t, "the new node did not hear the keys",
+	eventuallyRealTime(t, "the nodes did not meet", func() bool { return len(a.Nodes()) == 2 && len(b.Nodes()) == 2 && len(c.Nodes()) == 2 })
+	eventuallyRealTime(t, "the new node did not hear the keys",
 		func() bool { return c.transport.keys.current.Load().encryptionKey != nil })
 
 	conn, err := net.Dial("udp", a.Addr())
@@ -92,7 +92,7 @@ func TestNewNodeLearnsKeys(t *testing.T) {
 	}
 	defer conn.Close()
 	refused := a.Stats().InvalidTraffic
-	soon(t, "plaintext was taken", func() bool {
+	eventuallyRealTime(t, "plaintext was taken", func() bool {
 		if _, err := conn.Write(append([]byte{244, byte(len(clusterLabel("one")))}, clusterLabel("one")...)); err != nil {
 			t.Fatal(err)
 		}

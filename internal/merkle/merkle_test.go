@@ -20,7 +20,7 @@ func leafOf(key string, bits int) int {
 	return int(HashItem([]byte(key), nil).A >> (64 - bits) & (1<<bits - 1))
 }
 
-func sumOf(key, digest string) Hash {
+func itemHash(key, digest string) Hash {
 	if digest == "" {
 		return Hash{}
 	}
@@ -30,18 +30,18 @@ func sumOf(key, digest string) Hash {
 // set sets an item's digest. An empty digest removes the item.
 func (r *replica) set(key, digest string) {
 	leaf := leafOf(key, r.tree.height)
-	r.tree.SetLeaf(leaf, r.tree.leaves[leaf].Sub(sumOf(key, r.items[key])).Add(sumOf(key, digest)))
+	r.tree.SetLeaf(leaf, r.tree.leaves[leaf].Sub(itemHash(key, r.items[key])).Add(itemHash(key, digest)))
 	if r.items[key] = digest; digest == "" {
 		delete(r.items, key)
 	}
 }
 
-// counted builds a tree from scratch from the current items.
-func (r *replica) counted() *Tree {
+// rebuildTree builds a tree from scratch from the current items.
+func (r *replica) rebuildTree() *Tree {
 	t := New(r.tree.height)
 	for key, digest := range r.items {
 		i := leafOf(key, t.height)
-		t.SetLeaf(i, t.leaves[i].Add(sumOf(key, digest)))
+		t.SetLeaf(i, t.leaves[i].Add(itemHash(key, digest)))
 	}
 	return t
 }
@@ -92,7 +92,7 @@ func TestWalkFindsDifferingLeaves(t *testing.T) {
 				a.set(key, "")
 			}
 		}
-		if !slices.Equal(a.tree.leaves, a.counted().leaves) {
+		if !slices.Equal(a.tree.leaves, a.rebuildTree().leaves) {
 			t.Fatalf("seed %d: the tree is not that of its items", seed)
 		}
 		differ := map[int]bool{}
@@ -173,7 +173,7 @@ func TestWalkUnderChange(t *testing.T) {
 }
 
 // Each node's hash is the sum of its children's hashes, and does not depend on insertion order.
-func TestSums(t *testing.T) {
+func TestNodeHashes(t *testing.T) {
 	a, b := newReplica(6), newReplica(6)
 	for i := range 300 {
 		a.set(fmt.Sprint(i), "x")
@@ -228,7 +228,7 @@ func TestWalkRejectsInvalidInput(t *testing.T) {
 	}
 }
 
-func FuzzAnswer(f *testing.F) {
+func FuzzDescendantHashes(f *testing.F) {
 	tree := New(8)
 	f.Add(4, []byte{1, 2})
 	f.Fuzz(func(t *testing.T, depth int, b []byte) {
@@ -243,7 +243,7 @@ func FuzzAnswer(f *testing.F) {
 	})
 }
 
-func BenchmarkOf(b *testing.B) {
+func BenchmarkHashItem(b *testing.B) {
 	key, digest := make([]byte, 40), make([]byte, 16)
 	for b.Loop() {
 		HashItem(key, digest)

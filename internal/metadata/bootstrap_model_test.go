@@ -21,41 +21,41 @@ import (
 // modelState is one state of the model. Messages form sets: once sent, a message can be delivered
 // at any time and any number of times.
 type modelState struct {
-	votes     [3]int8  // per node: the proposal that it voted for, or 0
-	decided   [3]int8  // per node: the proposal whose cluster it joined, or 0
-	drawn     [2]int8  // per proposer: proposals created; the last may be active
-	abandoned [2]int8  // per proposer: proposals abandoned
-	granted   [2]uint8 // per proposer: bitmask of votes for its active proposal; lost in a crash
-	asked     uint8    // bitmask of the proposals for which VOTE was sent
-	cancelled uint8    // likewise for CANCEL
-	told      uint8    // likewise for DECIDE
+	votes       [3]int8  // per node: the proposal that it voted for, or 0
+	decided     [3]int8  // per node: the proposal whose cluster it joined, or 0
+	numProposed [2]int8  // per proposer: proposals created; the last may be active
+	abandoned   [2]int8  // per proposer: proposals abandoned
+	granted     [2]uint8 // per proposer: bitmask of votes for its active proposal; lost in a crash
+	voteSent    uint8    // bitmask of the proposals for which VOTE was sent
+	cancelSent  uint8    // likewise for CANCEL
+	decideSent  uint8    // likewise for DECIDE
 }
 
 // Proposals 1 and 2 belong to proposer 0, and proposals 3 and 4 to proposer 1.
-const perFounder = 2
+const proposalsPerProposer = 2
 
-func proposalOf(founder int, nth int8) int8 { return int8(founder)*perFounder + nth }
+func proposalOf(founder int, nth int8) int8 { return int8(founder)*proposalsPerProposer + nth }
 
-func (w modelState) live(f int) int8 {
-	if w.drawn[f] > w.abandoned[f] {
-		return proposalOf(f, w.drawn[f])
+func (w modelState) activeProposal(f int) int8 {
+	if w.numProposed[f] > w.abandoned[f] {
+		return proposalOf(f, w.numProposed[f])
 	}
 	return 0
 }
 
 // modelRules disables safety rules, so that tests can confirm that the model detects violations.
 type modelRules struct {
-	freeVotes    bool // a voter grants the latest proposal, ignoring its earlier vote
-	hastyFounder bool // a proposer may commit a proposal that it abandoned
+	allowRevote     bool // a voter grants the latest proposal, ignoring its earlier vote
+	commitAbandoned bool // a proposer may commit a proposal that it abandoned
 }
 
 type model struct {
-	t         *testing.T
-	nodes     int
-	proposals map[int8]*pb.Propose // templates with Step unset
-	docs      map[int8]*Document
-	rules     modelRules
-	answers   map[modelRequest]modelReply // memoized, because requests recur in many states
+	t          *testing.T
+	nodes      int
+	proposals  map[int8]*pb.Propose // templates with Step unset
+	docs       map[int8]*Document
+	rules      modelRules
+	replyCache map[modelRequest]modelReply // memoized, because requests recur in many states
 }
 
 type modelRequest struct {
@@ -71,14 +71,14 @@ type modelReply struct {
 }
 
 func newModel(t *testing.T, nodes int, rules modelRules) *model {
-	m := &model{t: t, nodes: nodes, proposals: make(map[int8]*pb.Propose), docs: make(map[int8]*Document), rules: rules, answers: make(map[modelRequest]modelReply)}
+	m := &model{t: t, nodes: nodes, proposals: make(map[int8]*pb.Propose), docs: make(map[int8]*Document), rules: rules, replyCache: make(map[modelRequest]modelReply)}
 	c := newCluster(t, nodes, func(o *Options) { o.ExpectedMembers = nodes })
 	var members []Candidate
 	for i := range nodes {
 		members = append(members, Candidate{NodeAttributes: c.attributes(nodeID(i))})
 	}
 	for f := range 2 {
-		for n := int8(1); n <= perFounder; n++ {
+		for n := int8(1); n <= proposalsPerProposer; n++ {
 			d, err := c.node(f).bootstrap.newCluster(members)
 			if err != nil {
 				t.Fatal(err)
@@ -93,19 +93,19 @@ func newModel(t *testing.T, nodes int, rules modelRules) *model {
 	return m
 }
 
-// rule returns the real voter's reply when node i receives a message about a proposal. It memoizes
+// cachedReply returns the real voter's reply when node i receives a message about a proposal. It memoizes
 // the result.
-func (m *model) rule(w modelState, i int, step pb.Propose_Step, proposal int8) (voteResult, error) {
+func (m *model) cachedReply(w modelState, i int, step pb.Propose_Step, proposal int8) (voteResult, error) {
 	q := modelRequest{i, step, proposal, w.votes[i], w.decided[i]}
-	a, known := m.answers[q]
+	a, known := m.replyCache[q]
 	if !known {
-		a.voteResult, a.err = m.ask(w, i, step, proposal)
-		m.answers[q] = a
+		a.voteResult, a.err = m.callVoter(w, i, step, proposal)
+		m.replyCache[q] = a
 	}
 	return a.voteResult, a.err
 }
 
-func (m *model) ask(w modelState, i int, step pb.Propose_Step, proposal int8) (voteResult, error) {
+func (m *model) callVoter(w modelState, i int, step pb.Propose_Step, proposal int8) (voteResult, error) {
 	id := nodeID(i)
 	own, err := emptyDocument("test")
 	if err != nil {
@@ -115,7 +115,7 @@ func (m *model) ask(w modelState, i int, step pb.Propose_Step, proposal int8) (v
 	if d := w.decided[i]; d > 0 {
 		v.doc = m.docs[d]
 	}
-	if p := w.votes[i]; p > 0 && !(m.rules.freeVotes && step == pb.Propose_STEP_VOTE) {
+	if p := w.votes[i]; p > 0 && !(m.rules.allowRevote && step == pb.Propose_STEP_VOTE) {
 		q := m.proposals[p]
 		v.vote = &pb.Vote{ProposalId: q.GetProposalId(), FounderId: q.GetFounderId(), Document: q.GetDocument()}
 	}
@@ -128,7 +128,7 @@ func (m *model) ask(w modelState, i int, step pb.Propose_Step, proposal int8) (v
 // deliver applies one message to node i. It returns the successor states for both a lost and a
 // delivered reply.
 func (m *model) deliver(w modelState, i int, step pb.Propose_Step, proposal int8) []modelState {
-	r, err := m.rule(w, i, step, proposal)
+	r, err := m.cachedReply(w, i, step, proposal)
 	if err != nil {
 		return nil
 	}
@@ -141,8 +141,8 @@ func (m *model) deliver(w modelState, i int, step pb.Propose_Step, proposal int8
 		w.decided[i] = proposal
 	}
 	out := []modelState{w}
-	if f := int(proposal-1) / perFounder; step == pb.Propose_STEP_VOTE && r.granted {
-		if w.live(f) == proposal || m.rules.hastyFounder {
+	if f := int(proposal-1) / proposalsPerProposer; step == pb.Propose_STEP_VOTE && r.granted {
+		if w.activeProposal(f) == proposal || m.rules.commitAbandoned {
 			w.granted[f] |= 1 << i
 			out = append(out, w)
 		}
@@ -152,19 +152,19 @@ func (m *model) deliver(w modelState, i int, step pb.Propose_Step, proposal int8
 
 func (m *model) next(w modelState) (out []modelState) {
 	for f := range 2 {
-		live := w.live(f)
+		live := w.activeProposal(f)
 		free := w.decided[f] == 0
-		if free && live == 0 && w.drawn[f] < perFounder {
+		if free && live == 0 && w.numProposed[f] < proposalsPerProposer {
 			v := w
-			v.drawn[f]++
+			v.numProposed[f]++
 			v.granted[f] = 0
-			v.asked |= 1 << proposalOf(f, v.drawn[f])
+			v.voteSent |= 1 << proposalOf(f, v.numProposed[f])
 			out = append(out, v)
 		}
 		if free && live > 0 {
 			v := w // abandon durably; the cancellations may or may not follow
 			v.abandoned[f]++
-			if !m.rules.hastyFounder {
+			if !m.rules.commitAbandoned {
 				v.granted[f] = 0
 			}
 			out = append(out, v)
@@ -174,28 +174,28 @@ func (m *model) next(w modelState) (out []modelState) {
 			v.granted[f] = 0
 			out = append(out, v)
 		}
-		last := proposalOf(f, w.drawn[f])
-		if free && w.granted[f] == 1<<m.nodes-1 && (live > 0 || m.rules.hastyFounder) {
+		last := proposalOf(f, w.numProposed[f])
+		if free && w.granted[f] == 1<<m.nodes-1 && (live > 0 || m.rules.commitAbandoned) {
 			v := w
 			v.decided[f] = last
-			v.told |= 1 << last
+			v.decideSent |= 1 << last
 			out = append(out, v)
 		}
 		for n := int8(1); n <= w.abandoned[f]; n++ {
 			v := w
-			v.cancelled |= 1 << proposalOf(f, n)
+			v.cancelSent |= 1 << proposalOf(f, n)
 			out = append(out, v)
 		}
 	}
-	for p := int8(1); p <= 2*perFounder; p++ {
+	for p := int8(1); p <= 2*proposalsPerProposer; p++ {
 		for i := range m.nodes {
-			if w.asked&(1<<p) != 0 {
+			if w.voteSent&(1<<p) != 0 {
 				out = append(out, m.deliver(w, i, pb.Propose_STEP_VOTE, p)...)
 			}
-			if w.cancelled&(1<<p) != 0 {
+			if w.cancelSent&(1<<p) != 0 {
 				out = append(out, m.deliver(w, i, pb.Propose_STEP_CANCEL, p)...)
 			}
-			if w.told&(1<<p) != 0 {
+			if w.decideSent&(1<<p) != 0 {
 				out = append(out, m.deliver(w, i, pb.Propose_STEP_DECIDE, p)...)
 			}
 		}
@@ -251,8 +251,8 @@ func TestBootstrapModel(t *testing.T) {
 
 func TestBootstrapModelFailsWithoutRules(t *testing.T) {
 	for name, rules := range map[string]modelRules{
-		"votes that are not binding":             {freeVotes: true},
-		"founders that decide what they gave up": {hastyFounder: true},
+		"votes that are not binding":             {allowRevote: true},
+		"founders that decide what they gave up": {commitAbandoned: true},
 	} {
 		if _, bad, _ := newModel(t, 2, rules).explore(); bad == nil {
 			t.Errorf("with %s the model still finds no two clusters", name)
@@ -262,6 +262,6 @@ func TestBootstrapModelFailsWithoutRules(t *testing.T) {
 
 func (w modelState) describe() string {
 	var b strings.Builder
-	fmt.Fprintf(&b, "votes %v decided %v drawn %v abandoned %v", w.votes, w.decided, w.drawn, w.abandoned)
+	fmt.Fprintf(&b, "votes %v decided %v drawn %v abandoned %v", w.votes, w.decided, w.numProposed, w.abandoned)
 	return b.String()
 }

@@ -111,7 +111,7 @@ func bootstrapUnderFaults(t *testing.T, seed uint64, n int, founder func(ring.No
 		m, d := c.get(id), c.disks[id]
 		if i < rounds/2 && r.IntN(4) == 0 {
 			d.mu.Lock()
-			d.left, d.after = r.IntN(3), r.IntN(2) == 0
+			d.writesUntilCrash, d.crashAfterWrite = r.IntN(3), r.IntN(2) == 0
 			d.mu.Unlock()
 		}
 		if m.Snapshot().Bootstrapped() {

@@ -36,8 +36,8 @@ func newTestVoter(t *testing.T) (bootstrapVoter, *pb.Propose) {
 	}
 }
 
-// change applies f to the cluster metadata in a proposal.
-func change(t *testing.T, p *pb.Propose, f func(*pb.ClusterDocument)) {
+// editProposal applies f to the cluster metadata in a proposal.
+func editProposal(t *testing.T, p *pb.Propose, f func(*pb.ClusterDocument)) {
 	t.Helper()
 	d := new(pb.ClusterDocument)
 	if err := proto.Unmarshal(p.GetDocument(), d); err != nil {
@@ -96,10 +96,10 @@ func TestVoterValidatesProposal(t *testing.T) {
 		"garbage":             {func(_ *testing.T, _ *bootstrapVoter, p *pb.Propose) { p.Document = []byte("garbage") }, ErrMalformed},
 		"no document":         {func(_ *testing.T, _ *bootstrapVoter, p *pb.Propose) { p.Document = nil }, ErrMalformed},
 		"another cluster's": {func(t *testing.T, _ *bootstrapVoter, p *pb.Propose) {
-			change(t, p, func(d *pb.ClusterDocument) { d.Name = "another" })
+			editProposal(t, p, func(d *pb.ClusterDocument) { d.Name = "another" })
 		}, ErrConflict},
 		"of no cluster": {func(t *testing.T, _ *bootstrapVoter, p *pb.Propose) {
-			change(t, p, func(d *pb.ClusterDocument) { d.ClusterId, d.Epochs, d.Buckets = nil, nil, nil })
+			editProposal(t, p, func(d *pb.ClusterDocument) { d.ClusterId, d.Epochs, d.Buckets = nil, nil, nil })
 		}, ErrBootstrapRejected},
 		"without this node": {func(_ *testing.T, v *bootstrapVoter, _ *pb.Propose) { v.self = ring.NodeID{77} }, ErrNotMember},
 		"to a founded node": {func(t *testing.T, v *bootstrapVoter, p *pb.Propose) { v.doc = bootstrappedDocument(t) }, ErrBootstrapRejected},
@@ -108,13 +108,13 @@ func TestVoterValidatesProposal(t *testing.T) {
 		"to a late node":    {func(_ *testing.T, v *bootstrapVoter, _ *pb.Propose) { v.expectedMembers = 0 }, nil},
 		"changed under its id": {func(t *testing.T, v *bootstrapVoter, p *pb.Propose) {
 			v.vote = &pb.Vote{ProposalId: p.GetProposalId(), FounderId: p.GetFounderId(), Document: p.GetDocument()}
-			change(t, p, func(d *pb.ClusterDocument) { d.ClusterId[0]++ })
+			editProposal(t, p, func(d *pb.ClusterDocument) { d.ClusterId[0]++ })
 		}, ErrBootstrapRejected},
 		"decided, not voted for": {func(_ *testing.T, _ *bootstrapVoter, p *pb.Propose) { p.Step = pb.Propose_STEP_DECIDE }, ErrBootstrapRejected},
 		"decided, but changed": {func(t *testing.T, v *bootstrapVoter, p *pb.Propose) {
 			v.vote = &pb.Vote{ProposalId: p.GetProposalId(), FounderId: p.GetFounderId(), Document: p.GetDocument()}
 			p.Step = pb.Propose_STEP_DECIDE
-			change(t, p, func(d *pb.ClusterDocument) { d.ClusterId[0]++ })
+			editProposal(t, p, func(d *pb.ClusterDocument) { d.ClusterId[0]++ })
 		}, ErrBootstrapRejected},
 		"decided for another cluster": {func(t *testing.T, v *bootstrapVoter, p *pb.Propose) {
 			v.doc, p.Step = bootstrappedDocument(t), pb.Propose_STEP_DECIDE

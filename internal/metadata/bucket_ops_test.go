@@ -96,8 +96,8 @@ func TestBucketOpsNeedACluster(t *testing.T) {
 	}
 }
 
-// acts holds the three bucket operations. Alter and drop use the existing bucket "b".
-var acts = map[string]func(context.Context, *Manager) error{
+// bucketOps holds the three bucket operations. Alter and drop use the existing bucket "b".
+var bucketOps = map[string]func(context.Context, *Manager) error{
 	"create": func(ctx context.Context, m *Manager) error {
 		_, _, err := m.Catalog().Create(ctx, &pb.Bucket{Name: "new"})
 		return err
@@ -124,7 +124,7 @@ func TestBucketOpsRejectedWithoutLiveMajority(t *testing.T) {
 	c.setDead(nodeID(1), true)
 	c.setDead(nodeID(2), true)
 	before := c.node(0).Fingerprint()
-	for name, act := range acts {
+	for name, act := range bucketOps {
 		var e *MajorityError
 		if err := act(t.Context(), c.node(0)); !errors.As(err, &e) || !e.NotAttempted || e.Required != 2 ||
 			e.Live != 1 || e.Members != 3 {
@@ -137,7 +137,7 @@ func TestBucketOpsRejectedWithoutLiveMajority(t *testing.T) {
 }
 
 func TestBucketOpsReportUnknownOutcome(t *testing.T) {
-	for name, act := range acts {
+	for name, act := range bucketOps {
 		t.Run(name, func(t *testing.T) {
 			c := withBucket(t, 3)
 			c.setDeliver(func(_, _ ring.NodeID) bool { return false })

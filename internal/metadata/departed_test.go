@@ -24,7 +24,7 @@ func TestCandidate(t *testing.T) {
 		c.converge(t)
 		return e
 	}
-	try := func(from *ring.Epoch, nodes ...int) *ring.Epoch { return install(moveTo(t, from, nodes...)) }
+	try := func(from *ring.Epoch, nodes ...int) *ring.Epoch { return install(beginRebalance(t, from, nodes...)) }
 	want := func(what string, holds, departed bool) {
 		t.Helper()
 		c.converge(t)
@@ -63,7 +63,7 @@ func TestAbortedJoinOfUnawareNode(t *testing.T) {
 	c := bootstrapCluster(t, 3)
 	late := nodeID(3)
 	node := c.add(late, "n4")
-	begun := moveTo(t, c.node(0).Snapshot().Epoch, 0, 1, 2, 3)
+	begun := beginRebalance(t, c.node(0).Snapshot().Epoch, 0, 1, 2, 3)
 	for _, e := range []*ring.Epoch{begun, mustEpoch(begun.Abort())} {
 		if err := c.node(0).InstallEpoch(t.Context(), e); err != nil {
 			t.Fatal(err)

@@ -71,7 +71,7 @@ func (u *documentGenerator) generate(t testing.TB) *Document {
 		for n := range 1 + u.r.Uint64N(3) {
 			d.Epochs[n] = u.epochs[n]
 			if n > 0 && u.r.IntN(2) == 0 {
-				d.History = mergeHistory(d.History, map[uint64]*pb.EpochChange{n: u.change(n)})
+				d.History = mergeHistory(d.History, map[uint64]*pb.EpochChange{n: u.historyEntry(n)})
 			}
 		}
 		for _, name := range []string{"default", "a", "b"} {
@@ -97,9 +97,9 @@ func (u *documentGenerator) generate(t testing.TB) *Document {
 	return doc
 }
 
-// change returns a history entry for epoch n. Its install time is random, as it differs between
+// historyEntry returns a history entry for epoch n. Its install time is random, as it differs between
 // nodes.
-func (u *documentGenerator) change(n uint64) *pb.EpochChange {
+func (u *documentGenerator) historyEntry(n uint64) *pb.EpochChange {
 	return &pb.EpochChange{Kind: pb.EpochChange_KIND_BEGUN, ToVersion: n, AtHlc: 1 + u.r.Uint64N(3)}
 }
 
@@ -127,7 +127,7 @@ func mustMerge(t testing.TB, a, b *Document) *Document {
 	return m
 }
 
-func TestMergeIsAJoin(t *testing.T) {
+func TestMergeIsSemilatticeJoin(t *testing.T) {
 	for seed := range uint64(40) {
 		u := newDocumentGenerator(t, seed)
 		for range 20 {
@@ -238,9 +238,9 @@ func TestMalformedDocumentsAreRefused(t *testing.T) {
 		"another id":                  func(d *pb.ClusterDocument) { d.Buckets["b"].Bucket.Id++ },
 		"generation 0":                func(d *pb.ClusterDocument) { d.Buckets["b"].Generation = 0 },
 		"a claim":                     func(d *pb.ClusterDocument) { d.Buckets["b"].Bucket.AlteredHlc = 0 },
-		"a history of the future":     func(d *pb.ClusterDocument) { d.History = map[uint64]*pb.EpochChange{3: u.change(3)} },
+		"a history of the future":     func(d *pb.ClusterDocument) { d.History = map[uint64]*pb.EpochChange{3: u.historyEntry(3)} },
 		"a history of nothing":        func(d *pb.ClusterDocument) { d.History = map[uint64]*pb.EpochChange{1: {}} },
-		"a history of the founding":   func(d *pb.ClusterDocument) { d.History = map[uint64]*pb.EpochChange{0: u.change(1)} },
+		"a history of the founding":   func(d *pb.ClusterDocument) { d.History = map[uint64]*pb.EpochChange{0: u.historyEntry(1)} },
 		"a drop without its time":     func(d *pb.ClusterDocument) { d.Buckets["b"].Dropped, d.Buckets["b"].DroppedHlc = true, 0 },
 	} {
 		d := valid()

@@ -22,8 +22,8 @@ func mustEpoch(e *ring.Epoch, err error) *ring.Epoch {
 	return e
 }
 
-// moveTo returns the epoch that begins a rebalance onto the given nodes.
-func moveTo(t testing.TB, from *ring.Epoch, nodes ...int) *ring.Epoch {
+// beginRebalance returns the epoch that begins a rebalance onto the given nodes.
+func beginRebalance(t testing.TB, from *ring.Epoch, nodes ...int) *ring.Epoch {
 	t.Helper()
 	var members []ring.Member
 	for _, i := range nodes {
@@ -46,10 +46,10 @@ func TestInstall(t *testing.T) {
 	told := 0
 	m.OnChange(func() { told++ })
 	first := m.Snapshot().Epoch
-	begun := moveTo(t, first, 0, 1)
+	begun := beginRebalance(t, first, 0, 1)
 	aborted := mustEpoch(begun.Abort())
 	committed := mustEpoch(begun.Commit())
-	other := moveTo(t, first, 0, 2)
+	other := beginRebalance(t, first, 0, 2)
 	away := c.node(1) // misses the intermediate epoch
 	if err := away.InstallEpoch(t.Context(), committed); err != nil || away.Snapshot().Epoch.Number != 2 ||
 		len(away.Snapshot().History) != 0 {
@@ -105,9 +105,9 @@ func TestInstall(t *testing.T) {
 func TestInstallIsDurableBeforeItIsVisible(t *testing.T) {
 	c := bootstrapCluster(t, 1)
 	m, d := c.node(0), c.disks[nodeID(0)]
-	e := moveTo(t, m.Snapshot().Epoch, 0, 1)
+	e := beginRebalance(t, m.Snapshot().Epoch, 0, 1)
 	d.mu.Lock()
-	d.left = 0
+	d.writesUntilCrash = 0
 	d.mu.Unlock()
 	if err := m.InstallEpoch(t.Context(), e); !errors.Is(err, errCrashed) || m.Snapshot().Epoch.Number != 0 {
 		t.Errorf("on a failed disk: %v, at %d", err, m.Snapshot().Epoch.Number)
@@ -147,9 +147,9 @@ func TestIncompatibleEpochHistories(t *testing.T) {
 	}
 }
 
-// TestHistoryIsAJoin checks that mergeHistory is a semilattice join, even when histories exceed
+// TestHistoryMergeIsSemilatticeJoin checks that mergeHistory is a semilattice join, even when histories exceed
 // maxHistoryEntries.
-func TestHistoryIsAJoin(t *testing.T) {
+func TestHistoryMergeIsSemilatticeJoin(t *testing.T) {
 	rng := rand.New(rand.NewPCG(7, 7))
 	draw := func() map[uint64]*pb.EpochChange {
 		var h map[uint64]*pb.EpochChange
@@ -179,9 +179,9 @@ func TestHistoryIsAJoin(t *testing.T) {
 	}
 }
 
-// change installs the epochs on every live node, as a proposer does after the old members have
+// installEpochs installs the epochs on every live node, as a proposer does after the old members have
 // committed them.
-func (c *cluster) change(t *testing.T, epochs ...*ring.Epoch) {
+func (c *cluster) installEpochs(t *testing.T, epochs ...*ring.Epoch) {
 	t.Helper()
 	for _, e := range epochs {
 		for _, id := range c.ids() {
@@ -201,9 +201,9 @@ func (c *cluster) change(t *testing.T, epochs ...*ring.Epoch) {
 func TestReservationsAcrossMembershipChange(t *testing.T) {
 	c := bootstrapCluster(t, 5)
 	ctx := t.Context()
-	begun := moveTo(t, c.node(0).Snapshot().Epoch, 2, 3, 4)
+	begun := beginRebalance(t, c.node(0).Snapshot().Epoch, 2, 3, 4)
 	commit := mustEpoch(begun.Commit())
-	c.change(t, begun)
+	c.installEpochs(t, begun)
 	if err := c.node(0).Catalog().BlockBucketChanges(ctx, begun, false); err != nil {
 		t.Fatalf("what is decided: %v", err)
 	}
@@ -257,7 +257,7 @@ func TestReservationsAcrossMembershipChange(t *testing.T) {
 			t.Errorf("%s: %v", tried.name, err)
 		}
 	}
-	c.change(t, commit)
+	c.installEpochs(t, commit)
 	if b, created, err := c.node(4).Catalog().Create(ctx, &pb.Bucket{Name: "new"}); err != nil || !created || b.N != 3 {
 		t.Errorf("create under the new members: %v", err)
 	}
@@ -303,8 +303,8 @@ func TestUnresolvableReservations(t *testing.T) {
 		}
 	}
 	// With force set, BlockBucketChanges ignores pending reservations.
-	begun := moveTo(t, c.node(0).Snapshot().Epoch, 0, 1)
-	c.change(t, begun)
+	begun := beginRebalance(t, c.node(0).Snapshot().Epoch, 0, 1)
+	c.installEpochs(t, begun)
 	other, err := c.node(0).catalog.newReservation(c.node(0).current.Load(), &pb.Bucket{Name: "later", N: 1, R: replicaCount(1), W: replicaCount(1), Conflict: 1, Durability: 1}, 1)
 	if err != nil {
 		t.Fatal(err)

@@ -14,14 +14,14 @@ import (
 	pb "github.com/starling-db/starling/proto/starling/v1"
 )
 
-// laterField encodes a field from a newer release. Its field number is far above those in use.
-func laterField(value string) []byte {
+// unknownField encodes a field from a newer release. Its field number is far above those in use.
+func unknownField(value string) []byte {
 	return protowire.AppendString(protowire.AppendTag(nil, 900, protowire.BytesType), value)
 }
 
 func addField(m proto.Message, value string) {
 	r := m.ProtoReflect()
-	r.SetUnknown(append(bytes.Clone(r.GetUnknown()), laterField(value)...))
+	r.SetUnknown(append(bytes.Clone(r.GetUnknown()), unknownField(value)...))
 }
 
 // Unknown fields from a newer release survive merging, modification, storing and reloading, both in
@@ -47,7 +47,7 @@ func TestFieldsOfLaterVersionsAreKept(t *testing.T) {
 	}
 	m = c.start(nodeID(0))
 	for _, field := range []string{"of the document", "of the entry", "of the bucket", "of the node"} {
-		if !bytes.Contains(m.EncodedDocument(), laterField(field)) {
+		if !bytes.Contains(m.EncodedDocument(), unknownField(field)) {
 			t.Errorf("the field %s is lost", field)
 		}
 	}

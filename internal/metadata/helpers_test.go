@@ -41,16 +41,16 @@ var clusters atomic.Uint32
 // disk is a node's fake storage, on which every write is durable. It can simulate a process crash
 // after a set number of writes.
 type disk struct {
-	mu      sync.Mutex
-	meta    map[string][]byte
-	adopted [16]byte
-	left    int  // writes until the crash; negative disables the crash
-	after   bool // the write that crashes becomes durable first
-	down    bool
-	writes  int
+	mu               sync.Mutex
+	meta             map[string][]byte
+	adopted          [16]byte
+	writesUntilCrash int  // writes until the crash; negative disables the crash
+	crashAfterWrite  bool // the write that crashes becomes durable first
+	down             bool
+	writes           int
 }
 
-func newDisk() *disk { return &disk{meta: make(map[string][]byte), left: -1} }
+func newDisk() *disk { return &disk{meta: make(map[string][]byte), writesUntilCrash: -1} }
 
 func (d *disk) write(apply func()) error {
 	d.mu.Lock()
@@ -59,14 +59,14 @@ func (d *disk) write(apply func()) error {
 		return errCrashed
 	}
 	d.writes++
-	if d.left == 0 {
+	if d.writesUntilCrash == 0 {
 		d.down = true
-		if d.after {
+		if d.crashAfterWrite {
 			apply()
 		}
 		return errCrashed
 	}
-	d.left--
+	d.writesUntilCrash--
 	apply()
 	return nil
 }
@@ -109,11 +109,11 @@ func (d *disk) isDown() bool {
 
 // cluster is a set of Managers connected by a fake network with fault injection.
 type cluster struct {
-	t     testing.TB
-	hlc   atomic.Uint64
-	rand  *rand.ChaCha8
-	names map[ring.NodeID]string
-	tune  func(*Options)
+	t         testing.TB
+	hlc       atomic.Uint64
+	rand      *rand.ChaCha8
+	names     map[ring.NodeID]string
+	configure func(*Options)
 
 	mu    sync.Mutex
 	nodes map[ring.NodeID]*Manager
@@ -125,7 +125,7 @@ type cluster struct {
 
 func newCluster(t testing.TB, n int, tune func(*Options)) *cluster {
 	c := &cluster{
-		t: t, rand: rand.NewChaCha8([32]byte{byte(clusters.Add(1))}), tune: tune,
+		t: t, rand: rand.NewChaCha8([32]byte{byte(clusters.Add(1))}), configure: tune,
 		names: make(map[ring.NodeID]string), nodes: make(map[ring.NodeID]*Manager),
 		disks: make(map[ring.NodeID]*disk), dead: make(map[ring.NodeID]bool),
 	}
@@ -158,14 +158,14 @@ func (c *cluster) start(id ring.NodeID) *Manager {
 		before.Close()
 	}
 	d.mu.Lock()
-	d.down, d.left = false, -1
+	d.down, d.writesUntilCrash = false, -1
 	d.mu.Unlock()
 	o := Options{
 		ID: id, Cluster: "test", ClusterID: d.adopted, Partitions: 8, Store: d, Rand: lockedRand{c},
 		Clock: c, Peers: clusterPeers{c, id}, Logger: slog.New(slog.DiscardHandler),
 	}
-	if c.tune != nil {
-		c.tune(&o)
+	if c.configure != nil {
+		c.configure(&o)
 	}
 	m, err := New(o)
 	if err != nil {
@@ -283,12 +283,12 @@ func bootstrapCluster(t testing.TB, n int) *cluster {
 	c := newCluster(t, n, func(o *Options) {
 		o.ExpectedMembers, o.IsBootstrapNode, o.BootstrapInterval = n, o.ID == nodeID(0), time.Millisecond
 	})
-	c.run(t)
+	c.bootstrapAll(t)
 	return c
 }
 
-// run runs Bootstrap on all nodes concurrently, and waits for them.
-func (c *cluster) run(t testing.TB) {
+// bootstrapAll runs Bootstrap on all nodes concurrently, and waits for them.
+func (c *cluster) bootstrapAll(t testing.TB) {
 	t.Helper()
 	var all sync.WaitGroup
 	for _, id := range c.ids() {

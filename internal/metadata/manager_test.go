@@ -17,7 +17,7 @@ func TestNothingIsVisibleBeforeItIsDurable(t *testing.T) {
 	m, d := c.node(1), c.disks[nodeID(1)]
 	before := m.Fingerprint()
 	d.mu.Lock()
-	d.left = 0
+	d.writesUntilCrash = 0
 	d.mu.Unlock()
 	self := c.attributes(nodeID(1))
 	self.PeerAddr = "elsewhere:1"

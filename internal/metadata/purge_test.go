@@ -132,7 +132,7 @@ func TestPurgedBucketDataIsRemoved(t *testing.T) {
 			o.Data = fakeData{&removed}
 		}
 	})
-	c.run(t)
+	c.bootstrapAll(t)
 	ctx := t.Context()
 	b, _, err := c.node(0).Catalog().Create(ctx, &pb.Bucket{Name: "b"})
 	if err != nil {
@@ -166,8 +166,8 @@ func TestPurgedBucketDataIsRemoved(t *testing.T) {
 	}
 }
 
-// only returns a message filter that delivers only messages between the given nodes.
-func only(nodes ...int) func(from, to ring.NodeID) bool {
+// onlyBetween returns a message filter that delivers only messages between the given nodes.
+func onlyBetween(nodes ...int) func(from, to ring.NodeID) bool {
 	return func(from, to ring.NodeID) bool {
 		among := func(id ring.NodeID) bool {
 			return slices.ContainsFunc(nodes, func(i int) bool { return nodeID(i) == id })
@@ -193,17 +193,17 @@ func TestStaleReservationDoesNotResurrectBucket(t *testing.T) {
 	if n, err := c.node(0).Catalog().PurgeDropped(ctx, c.now()); n != 1 || err != nil {
 		t.Fatalf("forgot %d names: %v", n, err)
 	}
-	c.setDeliver(only(1, 2, 3))
+	c.setDeliver(onlyBetween(1, 2, 3))
 	b, _, err := c.node(1).Catalog().Create(ctx, &pb.Bucket{Name: "x"})
 	if err != nil || b.Generation != 1 {
 		t.Fatalf("create: %+v, %v", b, err)
 	}
-	c.setDeliver(only(0, 4, 3))
+	c.setDeliver(onlyBetween(0, 4, 3))
 	if _, _, err := c.node(0).Catalog().Create(ctx, &pb.Bucket{Name: "x", N: 1}); !errors.Is(err, ErrBucketExists) {
 		t.Fatalf("create it with other settings: %v", err)
 	}
 	c.node(0).catalog.peerCalls.Wait() // wait for its in-flight messages
-	c.setDeliver(only(1, 2, 3))
+	c.setDeliver(onlyBetween(1, 2, 3))
 	if err := c.node(1).Catalog().Drop(ctx, "x"); err != nil {
 		t.Fatal(err)
 	}
@@ -230,11 +230,11 @@ func TestStaleReservationDoesNotResurrectBucket(t *testing.T) {
 func TestEpochPropagatesWithAllBuckets(t *testing.T) {
 	c := bootstrapCluster(t, 5)
 	ctx := t.Context()
-	first := moveTo(t, c.node(0).Snapshot().Epoch, 0, 1, 2)
-	c.change(t, first, mustEpoch(first.Commit()))
-	begun := moveTo(t, c.node(0).Snapshot().Epoch, 2, 3, 4)
-	c.change(t, begun)
-	c.setDeliver(only(0, 1))
+	first := beginRebalance(t, c.node(0).Snapshot().Epoch, 0, 1, 2)
+	c.installEpochs(t, first, mustEpoch(first.Commit()))
+	begun := beginRebalance(t, c.node(0).Snapshot().Epoch, 2, 3, 4)
+	c.installEpochs(t, begun)
+	c.setDeliver(onlyBetween(0, 1))
 	b, _, err := c.node(0).Catalog().Create(ctx, &pb.Bucket{Name: "b", N: 3})
 	if err != nil {
 		t.Fatal(err)
@@ -242,12 +242,12 @@ func TestEpochPropagatesWithAllBuckets(t *testing.T) {
 	if err := c.node(0).InstallEpoch(ctx, mustEpoch(begun.Commit())); err != nil {
 		t.Fatal(err)
 	}
-	c.setDeliver(only(0, 2, 3, 4))
+	c.setDeliver(onlyBetween(0, 2, 3, 4))
 	if _, _, err := c.node(0).Catalog().Create(ctx, &pb.Bucket{Name: DefaultBucket}); err != nil {
 		t.Fatal(err)
 	}
 	c.node(0).catalog.peerCalls.Wait() // wait until all reachable peers have the update
-	c.setDeliver(only(2, 3, 4))
+	c.setDeliver(onlyBetween(2, 3, 4))
 	if _, _, err := c.node(3).Catalog().Create(ctx, &pb.Bucket{Name: "b", N: 1}); !errors.Is(err, ErrBucketExists) {
 		t.Errorf("bucket %x was created over the one that is there: %v", b.ID, err)
 	}

@@ -38,9 +38,9 @@ func TestResizedBucket(t *testing.T) {
 		}
 	}
 	want(3, 0)
-	c.change(t, resize(5))
+	c.installEpochs(t, resize(5))
 	want(3, 5)
-	c.change(t, mustEpoch(c.node(0).Snapshot().Epoch.Commit()))
+	c.installEpochs(t, mustEpoch(c.node(0).Snapshot().Epoch.Commit()))
 	want(5, 0)
 	if b, created, err := c.node(1).Catalog().Create(ctx, &pb.Bucket{Name: "b", N: 5}); err != nil || created || b.N != 5 {
 		t.Errorf("created again as it is: %+v, %v, %v", b, created, err)
@@ -56,12 +56,12 @@ func TestResizedBucket(t *testing.T) {
 	if err := three(3); err != nil {
 		t.Error(err)
 	}
-	c.change(t, resize(2))
+	c.installEpochs(t, resize(2))
 	want(5, 2)
 	if err := three(4); !errors.Is(err, ErrInvalidBucketSettings) {
 		t.Errorf("more acknowledgements than there will be replicas: %v", err)
 	}
-	c.change(t, mustEpoch(c.node(0).Snapshot().Epoch.Abort()))
+	c.installEpochs(t, mustEpoch(c.node(0).Snapshot().Epoch.Abort()))
 	want(5, 0)
 	history := c.node(0).Snapshot().History
 	if b := history[0].Buckets; len(b) != 1 || b[0].GetBucketId() != made.ID || b[0].GetFrom() != 3 || b[0].GetTo() != 5 {
@@ -100,12 +100,12 @@ func TestBucketByDatacenter(t *testing.T) {
 		t.Errorf("created with replicas by datacenter: %v", err)
 	}
 	e := c.node(0).Snapshot().Epoch
-	c.change(t, mustEpoch(e.Begin(e.Base.Renumber(e.Base.Version()+1), ring.Resize{Bucket: made.ID, Made: 3, To: 3, Centers: ring.Centers{"": 2, "eu": 1}})))
+	c.installEpochs(t, mustEpoch(e.Begin(e.Base.Renumber(e.Base.Version()+1), ring.Resize{Bucket: made.ID, Made: 3, To: 3, Centers: ring.Centers{"": 2, "eu": 1}})))
 	c.converge(t)
 	if b, _ := c.node(1).Snapshot().Bucket("b"); b.Proto().GetNextN() != 3 || b.Proto().GetNextDatacenters()["eu"] != 1 || b.Proto().GetDatacenters() != nil {
 		t.Errorf("while it changes: %v", b.Proto())
 	}
-	c.change(t, mustEpoch(c.node(0).Snapshot().Epoch.Commit()))
+	c.installEpochs(t, mustEpoch(c.node(0).Snapshot().Epoch.Commit()))
 	if _, err := c.node(2).Catalog().Alter(ctx, &pb.AlterBucketRequest{Name: "b", W: replicaCount(3)}); err != nil {
 		t.Errorf("altered: %v", err)
 	}

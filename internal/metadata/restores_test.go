@@ -18,11 +18,11 @@ func TestDropRestoringOnAStaleNode(t *testing.T) {
 		t.Fatal(err)
 	}
 	c.converge(t)
-	c.setDeliver(only(0, 1))
+	c.setDeliver(onlyBetween(0, 1))
 	if err := c.node(0).Catalog().FinishRestore(ctx, b); err != nil {
 		t.Fatal(err)
 	}
-	c.setDeliver(only(0, 1, 2))
+	c.setDeliver(onlyBetween(0, 1, 2))
 	if stale, _ := c.node(2).Snapshot().Bucket("carts"); stale.Restore == nil {
 		t.Fatal("node 2 has not missed the end of the restore")
 	}
@@ -48,10 +48,10 @@ func TestDropRestoringRacesWithTheEnd(t *testing.T) {
 				return exists && now.Restore == nil
 			})
 			c.setDeliver(func(from, to ring.NodeID) bool {
-				if only(1, 2)(from, to) && messages.Add(1) == at {
+				if onlyBetween(1, 2)(from, to) && messages.Add(1) == at {
 					opened()
 				}
-				return !lossy || !only(0, 2)(from, to)
+				return !lossy || !onlyBetween(0, 2)(from, to)
 			})
 			if err := c.node(2).Catalog().DropIfRestoring(t.Context(), b); err != nil && !lossy {
 				t.Fatal(err)
@@ -72,7 +72,7 @@ func TestDropRestoringRacesWithTheEnd(t *testing.T) {
 // An unreachable node may have opened the bucket, so a majority is not enough to drop it.
 func TestDropRestoringNeedsAllMembers(t *testing.T) {
 	c, b := restoringCluster(t)
-	c.setDeliver(only(1, 2))
+	c.setDeliver(onlyBetween(1, 2))
 	if err := c.node(0).Catalog().FinishRestore(t.Context(), b); err == nil {
 		t.Fatal("node 0 reached a majority")
 	}
@@ -88,7 +88,7 @@ func TestDropRestoringNeedsAllMembers(t *testing.T) {
 
 func TestInterruptedDropRestoringKeepsTheBucketClosed(t *testing.T) {
 	c, b := restoringCluster(t)
-	c.setDeliver(only(1, 2))
+	c.setDeliver(onlyBetween(1, 2))
 	if err := c.node(2).Catalog().DropIfRestoring(t.Context(), b); err == nil {
 		t.Fatal("the cancellation succeeded without node 0")
 	}

@@ -53,19 +53,19 @@ func TestStaged(t *testing.T) {
 	c.start(nodeID(2))
 	want(2, removal(1, true))
 
-	begun := moveTo(t, c.node(0).Snapshot().Epoch, 0, 2, 3)
-	c.change(t, begun)
+	begun := beginRebalance(t, c.node(0).Snapshot().Epoch, 0, 2, 3)
+	c.installEpochs(t, begun)
 	if err := c.node(0).UpdateStagedChanges(ctx, nil, nil); !errors.Is(err, ErrRebalancing) {
 		t.Errorf("staged while the ring moves: %v", err)
 	}
 	aborted := mustEpoch(begun.Abort())
-	c.change(t, aborted)
+	c.installEpochs(t, aborted)
 	want(2, removal(1, true))
 	if len(c.node(0).Snapshot().Departed) != 0 {
 		t.Error("an abort has removed a node")
 	}
-	begun = moveTo(t, aborted, 0, 2)
-	c.change(t, begun, mustEpoch(begun.Commit()))
+	begun = beginRebalance(t, aborted, 0, 2)
+	c.installEpochs(t, begun, mustEpoch(begun.Commit()))
 	want(0)
 	for i := range 4 {
 		got := c.node(i).Snapshot().Departed

@@ -28,7 +28,7 @@ func TestAcceptorTakesPartInOneInstance(t *testing.T) {
 		9: {Kind: AcceptorBehind, Instance: 9, OpenInstance: 4},
 	} {
 		for _, do := range []Action{Prepare, Accept} {
-			reply, record, err := allRules().ask(testAcceptor(t, 4, "three", Record{}), request{do: do, instance: instance, ballot: b, value: "v"})
+			reply, record, err := allRules().deliverToAcceptor(testAcceptor(t, 4, "three", Record{}), request{action: do, instance: instance, ballot: b, value: "v"})
 			want := want
 			if instance == 4 && do == Accept {
 				want.Kind = Accepted
@@ -50,18 +50,18 @@ func equalReplies(a, b Reply) bool {
 func TestAcceptorRejectsInvalidRequests(t *testing.T) {
 	accepted := Record{Instance: 4, Promised: Ballot{7, testNode(1)}, Accepted: Ballot{7, testNode(1)}, Value: []byte("v")}
 	for name, m := range map[string]request{
-		"instance 0":        {do: Prepare, ballot: Ballot{9, testNode(1)}},
-		"no counter":        {do: Prepare, instance: 4, ballot: Ballot{0, testNode(1)}},
-		"counter too high":  {do: Prepare, instance: 4, ballot: Ballot{maxBallotCounter + 1, testNode(1)}},
-		"nobody":            {do: Prepare, instance: 4, ballot: Ballot{Counter: 9}},
-		"stranger":          {do: Prepare, instance: 4, ballot: Ballot{9, testNode(3)}},
-		"stranger's value":  {do: Accept, instance: 4, ballot: Ballot{9, testNode(3)}, value: "v"},
-		"no value":          {do: Accept, instance: 4, ballot: Ballot{9, testNode(1)}},
-		"too large a value": {do: Accept, instance: 4, ballot: Ballot{9, testNode(1)}, value: string(make([]byte, MaxValueBytes+1))},
-		"two at one ballot": {do: Accept, instance: 4, ballot: Ballot{7, testNode(1)}, value: "w"},
+		"instance 0":        {action: Prepare, ballot: Ballot{9, testNode(1)}},
+		"no counter":        {action: Prepare, instance: 4, ballot: Ballot{0, testNode(1)}},
+		"counter too high":  {action: Prepare, instance: 4, ballot: Ballot{maxBallotCounter + 1, testNode(1)}},
+		"nobody":            {action: Prepare, instance: 4, ballot: Ballot{Counter: 9}},
+		"stranger":          {action: Prepare, instance: 4, ballot: Ballot{9, testNode(3)}},
+		"stranger's value":  {action: Accept, instance: 4, ballot: Ballot{9, testNode(3)}, value: "v"},
+		"no value":          {action: Accept, instance: 4, ballot: Ballot{9, testNode(1)}},
+		"too large a value": {action: Accept, instance: 4, ballot: Ballot{9, testNode(1)}, value: string(make([]byte, MaxValueBytes+1))},
+		"two at one ballot": {action: Accept, instance: 4, ballot: Ballot{7, testNode(1)}, value: "w"},
 	} {
 		a := testAcceptor(t, 4, "three", accepted)
-		reply, record, err := allRules().ask(a, m)
+		reply, record, err := allRules().deliverToAcceptor(a, m)
 		if !errors.Is(err, ErrInvalidRequest) || record != nil || reply.Kind != 0 {
 			t.Errorf("%s: %+v, %v, %v", name, reply, record, err)
 		}
@@ -86,16 +86,16 @@ func TestAcceptorRejectsInvalidRequests(t *testing.T) {
 func TestAcceptorRepeats(t *testing.T) {
 	a := testAcceptor(t, 1, "", Record{})
 	for _, m := range []request{
-		{do: Prepare, instance: 1, ballot: Ballot{1, testNode(0)}},
-		{do: Prepare, instance: 1, ballot: Ballot{1, testNode(1)}},
-		{do: Accept, instance: 1, ballot: Ballot{1, testNode(1)}, value: "v"},
-		{do: Prepare, instance: 1, ballot: Ballot{2, testNode(0)}},
+		{action: Prepare, instance: 1, ballot: Ballot{1, testNode(0)}},
+		{action: Prepare, instance: 1, ballot: Ballot{1, testNode(1)}},
+		{action: Accept, instance: 1, ballot: Ballot{1, testNode(1)}, value: "v"},
+		{action: Prepare, instance: 1, ballot: Ballot{2, testNode(0)}},
 	} {
-		first, written, err := allRules().ask(a, m)
+		first, written, err := allRules().deliverToAcceptor(a, m)
 		if err != nil || written == nil || first.Kind == Rejected {
 			t.Fatalf("%+v: %+v, %v", m, first, err)
 		}
-		second, again, err := allRules().ask(a, m)
+		second, again, err := allRules().deliverToAcceptor(a, m)
 		if own := m.ballot.Node == testNode(0); own {
 			if second.Kind != Rejected || second.Ballot != m.ballot || again != nil || err != nil {
 				t.Errorf("%+v twice: %+v, %v, %v", m, second, again, err)

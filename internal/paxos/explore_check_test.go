@@ -8,16 +8,16 @@ import (
 
 // prune removes the messages and votes that can no longer have an effect, so that equivalent states
 // compare equal.
-func (e *explorer) prune(w world) world {
+func (e *explorer) prune(w modelState) modelState {
 	kept := e.rules.PromiseDurable && e.rules.AcceptanceDurable && e.rules.PromiseKept && e.rules.PersistFirst
 	sent := w.sent
 	sent.each(func(number int) {
 		m := e.messages.list[number]
-		a := e.askers.list[w.proposers[m.who]]
-		waits := a.life == m.life && e.rules.sent(a.p, a.p.ballot) == m.ballot &&
+		a := e.proposerStates.list[w.proposers[m.proposerIndex]]
+		waits := a.incarnation == m.incarnation && e.rules.wireBallot(a.p, a.p.ballot) == m.ballot &&
 			(a.p.phase == phaseLocalPrepare || a.p.phase == phasePreparing)
 		if m.reply != nil {
-			if e.idle(w, number) && !(waits && a.p.phase == phaseLocalPrepare) {
+			if e.isNoOpReply(w, number) && !(waits && a.p.phase == phaseLocalPrepare) {
 				w.sent.drop(number)
 			}
 			return
@@ -26,14 +26,14 @@ func (e *explorer) prune(w world) world {
 		r := e.records.list[w.records[m.to]]
 		switch done := r.Promised.Compare(m.ballot); {
 		case !kept:
-		case m.do == Accept:
+		case m.action == Accept:
 			if done > 0 || r.Accepted == m.ballot {
 				w.sent.drop(number)
 			}
 		case done > 0 && !(waits && a.p.phase == phaseLocalPrepare):
 			w.sent.drop(number)
 		case done == 0 && !(waits && a.p.phase == phaseLocalPrepare):
-			if reply := e.ask(m.to, int(w.records[m.to]), number).reply; e.messages.list[reply].reply.Kind == Rejected || sent.has(reply) || e.idle(w, reply) {
+			if reply := e.stepAcceptor(m.to, int(w.records[m.to]), number).reply; e.messages.list[reply].reply.Kind == Rejected || sent.has(reply) || e.isNoOpReply(w, reply) {
 				w.sent.drop(number)
 			}
 		}
@@ -44,19 +44,19 @@ func (e *explorer) prune(w world) world {
 	return w
 }
 
-// idle reports whether delivering a reply would have no effect.
-func (e *explorer) idle(w world, number int) bool {
+// isNoOpReply reports whether delivering a reply would have no effect.
+func (e *explorer) isNoOpReply(w modelState, number int) bool {
 	m := e.messages.list[number]
-	if e.askers.list[w.proposers[m.who]].life != m.life {
+	if e.proposerStates.list[w.proposers[m.proposerIndex]].incarnation != m.incarnation {
 		return true
 	}
-	r := e.tellOnce(int(w.proposers[m.who]), number)
-	return r.asker == int(w.proposers[m.who]) && len(r.sends) == 0
+	r := e.stepProposer(int(w.proposers[m.proposerIndex]), number)
+	return r.nextState == int(w.proposers[m.proposerIndex]) && len(r.sends) == 0
 }
 
 // pruneVotes removes the votes for ballots that can no longer reach a majority, because too many
 // acceptors have promised a higher ballot.
-func (e *explorer) pruneVotes(w world) set {
+func (e *explorer) pruneVotes(w modelState) bitSet {
 	votes := w.votes
 	w.votes.each(func(i int) {
 		b, first, may := e.cast[i].ballot, i-i%acceptorCount, 0
@@ -78,8 +78,8 @@ type verdict struct {
 	problem string
 }
 
-// choice determines the chosen value from the votes actually cast, regardless of any node's view.
-func (e *explorer) choice(votes set) verdict {
+// tallyVotes determines the chosen value from the votes actually cast, regardless of any node's view.
+func (e *explorer) tallyVotes(votes bitSet) verdict {
 	if known, ok := e.verdicts[votes]; ok {
 		return known
 	}
@@ -104,40 +104,40 @@ func (e *explorer) choice(votes set) verdict {
 
 // check verifies the consensus invariants in a state. It returns a description of the violation, or
 // "".
-func (e *explorer) check(w world) string {
-	all := e.choice(w.votes)
+func (e *explorer) check(w modelState) string {
+	all := e.tallyVotes(w.votes)
 	if all.problem != "" {
 		return all.problem
 	}
 	for who := range w.proposers {
-		if said := e.said(w, who); said != "" && (all.chosen == nil || said != all.chosen.value) {
+		if said := e.reportedValue(w, who); said != "" && (all.chosen == nil || said != all.chosen.value) {
 			return fmt.Sprintf("proposer %d would end with %q, which was not chosen", who, said)
 		}
 	}
 	if all.chosen != nil {
 		e.chosen++
-		if problem := e.checkKept(w, *all.chosen); problem != "" {
+		if problem := e.checkChosenIsDurable(w, *all.chosen); problem != "" {
 			return problem
 		}
 	}
 	return e.checkProgress(w, all.chosen)
 }
 
-// said returns the value that a proposer would report as chosen if it received every Accepted reply
+// reportedValue returns the value that a proposer would report as chosen if it received every Accepted reply
 // for its ballot twice, or "" if there is none.
-func (e *explorer) said(w world, who int) string {
-	a := e.askers.list[w.proposers[who]]
+func (e *explorer) reportedValue(w modelState, who int) string {
+	a := e.proposerStates.list[w.proposers[who]]
 	if a.p.phase != phaseAccepting {
 		return ""
 	}
-	ballot, p := e.rules.sent(a.p, a.p.ballot), a.clone().p
-	first := e.number(0, ballot, string(p.value))
+	ballot, p := e.rules.wireBallot(a.p, a.p.ballot), a.clone().p
+	first := e.internVote(0, ballot, string(p.value))
 	for i := range acceptorCount {
 		if !w.votes.has(first + i) {
 			continue
 		}
 		for range 2 {
-			if s := e.rules.tell(p, testNode(i), Reply{Kind: Accepted, Instance: 1, Ballot: ballot}); s.Action == Chosen {
+			if s := e.rules.deliverToProposer(p, testNode(i), Reply{Kind: Accepted, Instance: 1, Ballot: ballot}); s.Action == Chosen {
 				return string(s.Value)
 			}
 		}
@@ -145,9 +145,9 @@ func (e *explorer) said(w world, who int) string {
 	return ""
 }
 
-// checkKept checks that the chosen value is still durable on a majority, and that no acceptor has
+// checkChosenIsDurable checks that the chosen value is still durable on a majority, and that no acceptor has
 // since accepted another value.
-func (e *explorer) checkKept(w world, chosen vote) string {
+func (e *explorer) checkChosenIsDurable(w modelState, chosen vote) string {
 	keep := 0
 	for i, number := range w.records {
 		r := e.records.list[number]
@@ -166,13 +166,13 @@ func (e *explorer) checkKept(w world, chosen vote) string {
 
 // checkProgress checks liveness: an uncontended proposer that reaches a majority must decide. If a
 // value was already chosen, it must decide on that value.
-func (e *explorer) checkProgress(w world, chosen *vote) string {
+func (e *explorer) checkProgress(w modelState, chosen *vote) string {
 	outcomes, ok := e.finished[w.records]
 	if !ok {
 		for who := range acceptorCount {
 			for _, alive := range []int{0b111, 0b011, 0b101, 0b110} {
 				if alive>>who&1 == 1 {
-					outcomes += e.finish(w, who, alive)
+					outcomes += e.runUncontended(w, who, alive)
 				}
 			}
 		}
@@ -186,9 +186,9 @@ func (e *explorer) checkProgress(w world, chosen *vote) string {
 	return ""
 }
 
-// finish runs a new proposer on one node against the acceptors in the bitmask alive. It returns the
+// runUncontended runs a new proposer on one node against the acceptors in the bitmask alive. It returns the
 // chosen value, or "-" if the proposer does not finish.
-func (e *explorer) finish(w world, who, alive int) string {
+func (e *explorer) runUncontended(w modelState, who, alive int) string {
 	var acceptors [acceptorCount]*Acceptor
 	for i, r := range w.records {
 		acceptors[i] = e.acceptor(i, int(r))
@@ -210,9 +210,9 @@ func (e *explorer) finish(w world, who, alive int) string {
 				if alive>>to&1 == 0 {
 					continue
 				}
-				reply, _, err := e.rules.ask(acceptors[to], e.rules.request(p, s, to))
+				reply, _, err := e.rules.deliverToAcceptor(acceptors[to], e.rules.request(p, s, to))
 				if err == nil {
-					queue = append(queue, e.rules.tell(p, id, reply))
+					queue = append(queue, e.rules.deliverToProposer(p, id, reply))
 				}
 			}
 		}
@@ -228,17 +228,17 @@ var exhaustive = flag.Bool("exhaustive", false, "walk further, for a minute")
 // fewer, it also runs without pruning. With -exhaustive, both proposers may crash.
 func TestExhaustive(t *testing.T) {
 	walks := []exploration{
-		{counters: 1, lives: [2]int{2, 1}, plain: true},
-		{counters: 2, lives: [2]int{1, 1}},
+		{maxCounter: 1, incarnations: [2]int{2, 1}, noPruning: true},
+		{maxCounter: 2, incarnations: [2]int{1, 1}},
 	}
 	switch {
 	case *exhaustive:
-		walks = append(walks, exploration{counters: 2, lives: [2]int{1, 2}}, exploration{counters: 2, lives: [2]int{2, 2}})
+		walks = append(walks, exploration{maxCounter: 2, incarnations: [2]int{1, 2}}, exploration{maxCounter: 2, incarnations: [2]int{2, 2}})
 	case !testing.Short():
-		walks = append(walks, exploration{counters: 2, lives: [2]int{2, 1}})
+		walks = append(walks, exploration{maxCounter: 2, incarnations: [2]int{2, 1}})
 	}
 	for _, x := range walks {
-		t.Run(fmt.Sprintf("%d counters, lives %v, plain %v", x.counters, x.lives, x.plain), func(t *testing.T) {
+		t.Run(fmt.Sprintf("%d counters, lives %v, plain %v", x.maxCounter, x.incarnations, x.noPruning), func(t *testing.T) {
 			t.Parallel()
 			x.rules = allRules()
 			e := explore(t, x)
@@ -259,9 +259,9 @@ func TestExhaustiveWeakened(t *testing.T) {
 	for _, name := range ruleNames() {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
-			x := exploration{rules: without(name), counters: 2, lives: [2]int{1, 1}}
+			x := exploration{rules: without(name), maxCounter: 2, incarnations: [2]int{1, 1}}
 			if name == "OwnBallotOnce" || name == "SelfFirst" {
-				x.counters, x.lives = 1, [2]int{2, 1}
+				x.maxCounter, x.incarnations = 1, [2]int{2, 1}
 			}
 			e := explore(t, x)
 			if e.problem == "" {

@@ -21,22 +21,22 @@ import (
 
 // exploration configures and bounds a state space search.
 type exploration struct {
-	rules    rules
-	counters uint64 // highest ballot counter that a proposer may use
-	lives    [2]int // number of incarnations of each proposer
-	plain    bool   // disables pruning of messages and votes that have no effect
+	rules        rules
+	maxCounter   uint64 // highest ballot counter that a proposer may use
+	incarnations [2]int // number of incarnations of each proposer
+	noPruning    bool   // disables pruning of messages and votes that have no effect
 }
 
 const acceptorCount = 3
 
-// set is a bit set of integers below 448.
-type set [7]uint64
+// bitSet is a bit set of integers below 448.
+type bitSet [7]uint64
 
-func (s *set) add(i int)     { s[i/64] |= 1 << (i % 64) }
-func (s *set) drop(i int)    { s[i/64] &^= 1 << (i % 64) }
-func (s set) has(i int) bool { return s[i/64]>>(i%64)&1 == 1 }
+func (s *bitSet) add(i int)     { s[i/64] |= 1 << (i % 64) }
+func (s *bitSet) drop(i int)    { s[i/64] &^= 1 << (i % 64) }
+func (s bitSet) has(i int) bool { return s[i/64]>>(i%64)&1 == 1 }
 
-func (s set) each(f func(i int)) {
+func (s bitSet) each(f func(i int)) {
 	for w, word := range s {
 		for ; word != 0; word &= word - 1 {
 			f(64*w + bits.TrailingZeros64(word))
@@ -44,44 +44,44 @@ func (s set) each(f func(i int)) {
 	}
 }
 
-// table interns values: equal keys get the same index.
-type table[T any] struct {
-	of   map[string]int
-	list []T
+// internTable interns values: equal keys get the same index.
+type internTable[T any] struct {
+	indexByKey map[string]int
+	list       []T
 }
 
-func (t *table[T]) number(key string, thing T) int {
-	if n, ok := t.of[key]; ok {
+func (t *internTable[T]) intern(key string, thing T) int {
+	if n, ok := t.indexByKey[key]; ok {
 		return n
 	}
-	if t.of == nil {
-		t.of = map[string]int{}
+	if t.indexByKey == nil {
+		t.indexByKey = map[string]int{}
 	}
-	t.of[key] = len(t.list)
+	t.indexByKey[key] = len(t.list)
 	t.list = append(t.list, thing)
 	return len(t.list) - 1
 }
 
-// world is one state of the model. Its fields hold indexes into the explorer's tables.
-type world struct {
+// modelState is one state of the model. Its fields hold indexes into the explorer's tables.
+type modelState struct {
 	records   [acceptorCount]uint16 // on disk
 	proposers [2]uint16
-	sent      set // messages that may still matter
-	votes     set // every acceptance that was ever synced or acknowledged
+	sent      bitSet // messages that may still matter
+	votes     bitSet // every acceptance that was ever synced or acknowledged
 }
 
 // message is a request, or the reply to one.
 type message struct {
 	request
-	reply     *Reply // nil in a request
-	from      int    // the acceptor that replied
-	who, life int    // the requesting proposer and its incarnation
+	reply                      *Reply // nil in a request
+	from                       int    // the acceptor that replied
+	proposerIndex, incarnation int    // the requesting proposer and its incarnation
 }
 
-// asker is one incarnation of a proposer.
-type asker struct {
-	p         *Proposer
-	who, life int
+// proposerState is one incarnation of a proposer.
+type proposerState struct {
+	p                          *Proposer
+	proposerIndex, incarnation int
 }
 
 // vote records that an acceptor accepted a value at a ballot.
@@ -94,83 +94,83 @@ type vote struct {
 type explorer struct {
 	t *testing.T
 	exploration
-	in       Instance
-	records  table[Record] // as decoded from disk
-	askers   table[asker]
-	messages table[message]
-	cast     []vote
-	asked    map[[3]int]answer // by acceptor, record and message
-	told     map[[2]int]reaction
-	born     map[[2]int]int // initial state by proposer and incarnation
-	finished map[[acceptorCount]uint16]string
-	seen     map[world]bool
-	verdicts map[set]verdict
-	path     []edge
-	problem  string
-	chosen   int // number of states with a chosen value
+	in              Instance
+	records         internTable[Record] // as decoded from disk
+	proposerStates  internTable[proposerState]
+	messages        internTable[message]
+	cast            []vote
+	acceptorResults map[[3]int]acceptorResult // by acceptor, record and message
+	proposerResults map[[2]int]proposerResult
+	initialStates   map[[2]int]int // initial state by proposer and incarnation
+	finished        map[[acceptorCount]uint16]string
+	seen            map[modelState]bool
+	verdicts        map[bitSet]verdict
+	path            []edge
+	problem         string
+	chosen          int // number of states with a chosen value
 }
 
 // edge describes a state transition.
 type edge struct {
-	event           string
-	who, from, what int
+	event                         string
+	nodeIndex, from, messageIndex int
 }
 
-func (e *explorer) tell(s edge) string {
+func (e *explorer) describeEdge(s edge) string {
 	about := ""
-	if s.what >= 0 {
-		m := e.messages.list[s.what]
-		if about = fmt.Sprintf(" %v at %v %q", m.do, m.ballot.Counter, m.value); m.reply != nil {
+	if s.messageIndex >= 0 {
+		m := e.messages.list[s.messageIndex]
+		if about = fmt.Sprintf(" %v at %v %q", m.action, m.ballot.Counter, m.value); m.reply != nil {
 			about += fmt.Sprintf(" from %d: %v %d by %v, accepted %d by %v, %q", m.from, m.reply.Kind, m.reply.Ballot.Counter, m.reply.Ballot.Node[0],
 				m.reply.AcceptedBallot.Counter, m.reply.AcceptedBallot.Node[0], m.reply.Value)
 		}
 	}
-	return fmt.Sprintf("%d %s%s", s.who, s.event, about)
+	return fmt.Sprintf("%d %s%s", s.nodeIndex, s.event, about)
 }
 
-type answer struct {
+type acceptorResult struct {
 	record, reply, vote int // vote is -1 if nothing was accepted; reply is -1 on error
 }
 
-type reaction struct {
-	asker int
-	sends []int
+type proposerResult struct {
+	nextState int
+	sends     []int
 }
 
 func explore(t *testing.T, x exploration) *explorer {
 	e := &explorer{
-		t: t, exploration: x, in: testInstance(t, 1, acceptorCount), asked: map[[3]int]answer{}, told: map[[2]int]reaction{}, born: map[[2]int]int{},
-		finished: map[[acceptorCount]uint16]string{}, seen: map[world]bool{}, verdicts: map[set]verdict{},
+		t: t, exploration: x, in: testInstance(t, 1, acceptorCount), acceptorResults: map[[3]int]acceptorResult{}, proposerResults: map[[2]int]proposerResult{}, initialStates: map[[2]int]int{},
+		finished: map[[acceptorCount]uint16]string{}, seen: map[modelState]bool{}, verdicts: map[bitSet]verdict{},
 	}
-	e.records.number("", Record{})
-	var w world
+	e.records.intern("", Record{})
+	var w modelState
 	for who := range w.proposers {
-		w.proposers[who] = uint16(e.newLife(who, 0))
+		w.proposers[who] = uint16(e.newIncarnation(who, 0))
 	}
 	e.visit(w)
 	return e
 }
 
-func (e *explorer) newLife(who, life int) int {
-	if n, ok := e.born[[2]int{who, life}]; ok {
+func (e *explorer) newIncarnation(who, life int) int {
+	if n, ok := e.initialStates[[2]int{who, life}]; ok {
 		return n
 	}
 	p, err := NewProposer(testNode(who), e.in, fmt.Appendf(nil, "%c", 'a'+2*who+life))
 	if err != nil {
 		e.t.Fatal(err)
 	}
-	n := e.numberAsker(asker{p: p, who: who, life: life})
-	e.born[[2]int{who, life}] = n
+	n := e.internProposer(proposerState{p: p, proposerIndex: who, incarnation: life})
+	e.initialStates[[2]int{who, life}] = n
 	return n
 }
 
-func (e *explorer) numberAsker(a asker) int {
-	return e.askers.number(fmt.Sprintf("%d %d %v", a.who, a.life, *a.p), a)
+func (e *explorer) internProposer(a proposerState) int {
+	return e.proposerStates.intern(fmt.Sprintf("%d %d %v", a.proposerIndex, a.incarnation, *a.p), a)
 }
 
-// number returns the index of a vote. The votes of all acceptors for one ballot and value have
+// internVote returns the index of a vote. The votes of all acceptors for one ballot and value have
 // consecutive indexes.
-func (e *explorer) number(acceptor int, b Ballot, value string) int {
+func (e *explorer) internVote(acceptor int, b Ballot, value string) int {
 	for i := 0; i < len(e.cast); i += acceptorCount {
 		if v := &e.cast[i]; v.ballot == b && v.value == value {
 			return i + acceptor
@@ -182,17 +182,17 @@ func (e *explorer) number(acceptor int, b Ballot, value string) int {
 	return len(e.cast) - acceptorCount + acceptor
 }
 
-func (e *explorer) numberMessage(m message) int {
-	key := fmt.Sprintf("%v %d %d %d", m.request, m.from, m.who, m.life)
+func (e *explorer) internMessage(m message) int {
+	key := fmt.Sprintf("%v %d %d %d", m.request, m.from, m.proposerIndex, m.incarnation)
 	if m.reply != nil {
 		key += fmt.Sprintf(" %v", *m.reply)
 	}
-	return e.messages.number(key, m)
+	return e.messages.intern(key, m)
 }
 
 // visit searches the states reachable from w depth-first, and stops at the first violation.
-func (e *explorer) visit(w world) {
-	if !e.plain {
+func (e *explorer) visit(w modelState) {
+	if !e.noPruning {
 		w = e.prune(w)
 	}
 	if e.seen[w] || e.problem != "" {
@@ -201,7 +201,7 @@ func (e *explorer) visit(w world) {
 	e.seen[w] = true
 	if e.problem = e.check(w); e.problem != "" {
 		for _, s := range e.path {
-			e.problem += "\n\t" + e.tell(s)
+			e.problem += "\n\t" + e.describeEdge(s)
 		}
 		return
 	}
@@ -213,22 +213,22 @@ func (e *explorer) visit(w world) {
 		}
 	})
 	for who, a := range w.proposers {
-		e.restartProposer(w, who, e.askers.list[a])
+		e.restartProposer(w, who, e.proposerStates.list[a])
 	}
 	for i, r := range w.records {
 		e.restartAcceptor(w, i, int(r))
 	}
 }
 
-func (e *explorer) step(w world, s edge) {
+func (e *explorer) step(w modelState, s edge) {
 	e.path = append(e.path, s)
 	e.visit(w)
 	e.path = e.path[:len(e.path)-1]
 }
 
-func (e *explorer) deliverRequest(w world, number int) {
+func (e *explorer) deliverRequest(w modelState, number int) {
 	m := e.messages.list[number]
-	a := e.ask(m.to, int(w.records[m.to]), number)
+	a := e.stepAcceptor(m.to, int(w.records[m.to]), number)
 	if a.reply < 0 {
 		return
 	}
@@ -240,7 +240,7 @@ func (e *explorer) deliverRequest(w world, number int) {
 	case Rejected:
 		// A rejection reveals used counters, which matters only if no other acceptor was asked. Any
 		// other attempt may end at any time anyway.
-		if e.askers.list[w.proposers[m.who]].p.phase == phaseLocalPrepare && m.to == m.who {
+		if e.proposerStates.list[w.proposers[m.proposerIndex]].p.phase == phaseLocalPrepare && m.to == m.proposerIndex {
 			e.deliverReply(w, a.reply)
 		}
 		return
@@ -254,33 +254,33 @@ func (e *explorer) deliverRequest(w world, number int) {
 	e.step(next, edge{"gets", m.to, 0, number})
 }
 
-// ask returns the result of delivering a request to an acceptor with the given record. It memoizes
+// stepAcceptor returns the result of delivering a request to an acceptor with the given record. It memoizes
 // the result.
-func (e *explorer) ask(to, record, number int) answer {
+func (e *explorer) stepAcceptor(to, record, number int) acceptorResult {
 	key := [3]int{to, record, number}
-	if a, ok := e.asked[key]; ok {
+	if a, ok := e.acceptorResults[key]; ok {
 		return a
 	}
 	m := e.messages.list[number]
 	acceptor := e.acceptor(to, record)
-	reply, written, err := e.rules.ask(acceptor, m.request)
-	a := answer{record: record, reply: -1, vote: -1}
+	reply, written, err := e.rules.deliverToAcceptor(acceptor, m.request)
+	a := acceptorResult{record: record, reply: -1, vote: -1}
 	if err == nil {
 		m.reply, m.from = &reply, to
-		a.reply = e.numberMessage(m)
+		a.reply = e.internMessage(m)
 	}
 	if written != nil {
-		a.record = e.numberRecord(*written)
+		a.record = e.internRecord(*written)
 	}
 	if err == nil && reply.Kind == Accepted {
-		a.vote = e.number(m.to, m.ballot, m.value)
+		a.vote = e.internVote(m.to, m.ballot, m.value)
 	}
-	e.asked[key] = a
+	e.acceptorResults[key] = a
 	return a
 }
 
-// numberRecord encodes and decodes a record, as a sync and a restart would, and returns its index.
-func (e *explorer) numberRecord(r Record) int {
+// internRecord encodes and decodes a record, as a sync and a restart would, and returns its index.
+func (e *explorer) internRecord(r Record) int {
 	if r.Promised.IsZero() {
 		return 0
 	}
@@ -289,7 +289,7 @@ func (e *explorer) numberRecord(r Record) int {
 	if err != nil {
 		e.t.Fatal(err)
 	}
-	return e.records.number(string(disk), back)
+	return e.records.intern(string(disk), back)
 }
 
 func (e *explorer) acceptor(i, record int) *Acceptor {
@@ -300,51 +300,51 @@ func (e *explorer) acceptor(i, record int) *Acceptor {
 	return a
 }
 
-func (e *explorer) deliverReply(w world, number int) {
+func (e *explorer) deliverReply(w modelState, number int) {
 	m := e.messages.list[number]
-	if e.askers.list[w.proposers[m.who]].life != m.life {
+	if e.proposerStates.list[w.proposers[m.proposerIndex]].incarnation != m.incarnation {
 		return
 	}
-	e.move(w, e.tellOnce(int(w.proposers[m.who]), number), edge{"hears", m.who, m.from, number})
+	e.move(w, e.stepProposer(int(w.proposers[m.proposerIndex]), number), edge{"hears", m.proposerIndex, m.from, number})
 }
 
-// tellOnce returns the result of delivering a reply to a proposer. It memoizes the result.
-func (e *explorer) tellOnce(asker, number int) reaction {
+// stepProposer returns the result of delivering a reply to a proposer. It memoizes the result.
+func (e *explorer) stepProposer(asker, number int) proposerResult {
 	key := [2]int{asker, number}
-	r, ok := e.told[key]
+	r, ok := e.proposerResults[key]
 	if !ok {
-		m, a := e.messages.list[number], e.askers.list[asker].clone()
-		r = e.react(a, e.rules.tell(a.p, testNode(m.from), *m.reply))
-		e.told[key] = r
+		m, a := e.messages.list[number], e.proposerStates.list[asker].clone()
+		r = e.internStep(a, e.rules.deliverToProposer(a.p, testNode(m.from), *m.reply))
+		e.proposerResults[key] = r
 	}
 	return r
 }
 
-func (a asker) clone() asker {
+func (a proposerState) clone() proposerState {
 	p := *a.p
 	p.promiseVotes.voted, p.acceptVotes.voted = slices.Clone(p.promiseVotes.voted), slices.Clone(p.acceptVotes.voted)
 	a.p = &p
 	return a
 }
 
-// react interns the proposer's state after step s, and the messages that s sends.
-func (e *explorer) react(a asker, s Step) reaction {
-	var r reaction
+// internStep interns the proposer's state after step s, and the messages that s sends.
+func (e *explorer) internStep(a proposerState, s Step) proposerResult {
+	var r proposerResult
 	if s.Action == Prepare || s.Action == Accept {
 		for _, id := range s.To {
-			m := message{who: a.who, life: a.life, request: e.rules.request(a.p, s, e.in.index(id))}
-			r.sends = append(r.sends, e.numberMessage(m))
+			m := message{proposerIndex: a.proposerIndex, incarnation: a.incarnation, request: e.rules.request(a.p, s, e.in.index(id))}
+			r.sends = append(r.sends, e.internMessage(m))
 		}
 	}
-	r.asker = e.numberAsker(a)
+	r.nextState = e.internProposer(a)
 	return r
 }
 
-func (e *explorer) move(w world, r reaction, s edge) {
-	if a := e.askers.list[r.asker].p; a.ballot.Counter > e.counters {
+func (e *explorer) move(w modelState, r proposerResult, s edge) {
+	if a := e.proposerStates.list[r.nextState].p; a.ballot.Counter > e.maxCounter {
 		return
 	}
-	w.proposers[s.who] = uint16(r.asker)
+	w.proposers[s.nodeIndex] = uint16(r.nextState)
 	for _, m := range r.sends {
 		w.sent.add(m)
 	}
@@ -353,31 +353,31 @@ func (e *explorer) move(w world, r reaction, s edge) {
 
 // restartProposer explores two transitions: the proposer starts a new attempt, or it crashes and
 // restarts.
-func (e *explorer) restartProposer(w world, who int, a asker) {
-	if max(a.p.ballot.Counter, a.p.highestSeen.Counter) < e.counters && a.p.phase != phaseDone {
+func (e *explorer) restartProposer(w modelState, who int, a proposerState) {
+	if max(a.p.ballot.Counter, a.p.highestSeen.Counter) < e.maxCounter && a.p.phase != phaseDone {
 		key := [2]int{int(w.proposers[who]), -1}
-		r, ok := e.told[key]
+		r, ok := e.proposerResults[key]
 		if !ok {
 			again := a.clone()
 			again.p.OnTimeout()
-			r = e.react(again, e.rules.start(again.p))
-			e.told[key] = r
+			r = e.internStep(again, e.rules.start(again.p))
+			e.proposerResults[key] = r
 		}
 		e.move(w, r, edge{"begins an attempt", who, 0, -1})
 	}
-	if a.life+1 < e.lives[who] && (a.p.ballot.Counter > 0) {
-		w.proposers[who] = uint16(e.newLife(who, a.life+1))
+	if a.incarnation+1 < e.incarnations[who] && (a.p.ballot.Counter > 0) {
+		w.proposers[who] = uint16(e.newIncarnation(who, a.incarnation+1))
 		e.step(w, edge{"crashes", who, 0, -1})
 	}
 }
 
 // restartAcceptor explores an acceptor restart, which changes the state only if a durability rule
 // is disabled.
-func (e *explorer) restartAcceptor(w world, i, record int) {
+func (e *explorer) restartAcceptor(w modelState, i, record int) {
 	if e.rules.PromiseDurable && e.rules.AcceptanceDurable {
 		return
 	}
-	if r := e.numberRecord(e.rules.restarted(e.records.list[record])); r != record {
+	if r := e.internRecord(e.rules.recoveredRecord(e.records.list[record])); r != record {
 		w.records[i] = uint16(r)
 		e.step(w, edge{"restarts", i, 0, -1})
 	}

@@ -27,7 +27,7 @@ func want(t *testing.T, s Step, form string) {
 	}
 }
 
-const waits = `wait to "" at 0: "", own false`
+const waitStep = `wait to "" at 0: "", own false`
 
 func promised(counter uint64, accepted Ballot, value string) Reply {
 	return Reply{Kind: Promised, Instance: 3, Ballot: Ballot{counter, testNode(0)}, AcceptedBallot: accepted,
@@ -43,24 +43,24 @@ func refused(b Ballot) Reply { return Reply{Kind: Rejected, Instance: 3, Ballot:
 func TestProposerDecides(t *testing.T) {
 	p := testProposer(t, 3)
 	want(t, p.Start(), `prepare to "0" at 1: "", own false`)
-	want(t, p.Handle(testNode(1), promised(1, Ballot{}, "")), waits)
+	want(t, p.Handle(testNode(1), promised(1, Ballot{}, "")), waitStep)
 	want(t, p.Handle(testNode(0), promised(1, Ballot{}, "")), `prepare to "12" at 1: "", own false`)
-	want(t, p.Handle(testNode(0), promised(1, Ballot{}, "")), waits)
-	want(t, p.Handle(testNode(0), refused(Ballot{1, testNode(0)})), waits)
-	want(t, p.Handle(testNode(3), promised(1, Ballot{}, "")), waits)
+	want(t, p.Handle(testNode(0), promised(1, Ballot{}, "")), waitStep)
+	want(t, p.Handle(testNode(0), refused(Ballot{1, testNode(0)})), waitStep)
+	want(t, p.Handle(testNode(3), promised(1, Ballot{}, "")), waitStep)
 	want(t, p.Handle(testNode(2), promised(1, Ballot{}, "")), `accept to "012" at 1: "mine", own false`)
-	want(t, p.Handle(testNode(1), promised(1, Ballot{}, "")), waits)
-	want(t, p.Handle(testNode(1), accepted(1)), waits)
-	want(t, p.Handle(testNode(1), accepted(1)), waits)
+	want(t, p.Handle(testNode(1), promised(1, Ballot{}, "")), waitStep)
+	want(t, p.Handle(testNode(1), accepted(1)), waitStep)
+	want(t, p.Handle(testNode(1), accepted(1)), waitStep)
 	want(t, p.Handle(testNode(0), accepted(1)), `chosen to "" at 0: "mine", own true`)
-	want(t, p.Handle(testNode(2), accepted(1)), waits)
-	want(t, p.OnTimeout(), waits)
-	want(t, p.Start(), waits)
+	want(t, p.Handle(testNode(2), accepted(1)), waitStep)
+	want(t, p.OnTimeout(), waitStep)
+	want(t, p.Start(), waitStep)
 }
 
-// TestProposerFinishesAnothersRound checks that a proposer adopts the value with the highest
+// TestProposerAdoptsHighestAcceptedValue checks that a proposer adopts the value with the highest
 // accepted ballot among its promises, and reports that its own value was not chosen.
-func TestProposerFinishesAnothersRound(t *testing.T) {
+func TestProposerAdoptsHighestAcceptedValue(t *testing.T) {
 	p := testProposer(t, 5)
 	p.Start()
 	p.Handle(testNode(0), promised(1, Ballot{}, ""))
@@ -91,15 +91,15 @@ func TestProposerIsPreempted(t *testing.T) {
 	p.Handle(testNode(0), promised(1, Ballot{}, ""))
 	p.Handle(testNode(1), promised(1, Ballot{}, ""))
 	want(t, p.Handle(testNode(2), refused(Ballot{5, testNode(1)})), `back off to "" at 5: "", own false`)
-	want(t, p.Handle(testNode(1), refused(Ballot{4, testNode(1)})), waits)
-	want(t, p.OnTimeout(), waits)
+	want(t, p.Handle(testNode(1), refused(Ballot{4, testNode(1)})), waitStep)
+	want(t, p.OnTimeout(), waitStep)
 	late := *p
 	late.acceptVotes = newVoteCounter(p.instance)
 	late.Handle(testNode(0), accepted(1))
 	want(t, late.Handle(testNode(1), accepted(1)), `chosen to "" at 0: "mine", own true`)
 	want(t, p.Start(), `prepare to "0" at 6: "", own false`)
-	want(t, p.Handle(testNode(0), accepted(1)), waits)
-	want(t, p.Handle(testNode(1), accepted(1)), waits)
+	want(t, p.Handle(testNode(0), accepted(1)), waitStep)
+	want(t, p.Handle(testNode(1), accepted(1)), waitStep)
 	want(t, p.OnTimeout(), `back off to "" at 0: "", own false`)
 	want(t, p.Start(), `prepare to "0" at 7: "", own false`)
 }
@@ -118,14 +118,14 @@ func TestProposerLearns(t *testing.T) {
 	p := testProposer(t, 3)
 	p.Start()
 	want(t, p.Handle(testNode(2), Reply{Kind: AcceptorBehind, Instance: 3, OpenInstance: 2}), `teach to "2" at 0: "", own false`)
-	want(t, p.Handle(testNode(1), Reply{Kind: Decided, Instance: 2, Value: []byte("another instance")}), waits)
+	want(t, p.Handle(testNode(1), Reply{Kind: Decided, Instance: 2, Value: []byte("another instance")}), waitStep)
 	past := *p
 	want(t, past.Handle(testNode(1), Reply{Kind: Obsolete, Instance: 3, OpenInstance: 9}), `outdated to "" at 0: "", own false`)
-	want(t, past.Start(), waits)
+	want(t, past.Start(), waitStep)
 	want(t, p.Handle(testNode(1), Reply{Kind: Decided, Instance: 3, Value: []byte("theirs")}), `chosen to "" at 0: "theirs", own false`)
 }
 
-func TestProposerAlone(t *testing.T) {
+func TestSingleNodeProposer(t *testing.T) {
 	p := testProposer(t, 1)
 	p.Start()
 	want(t, p.Handle(testNode(0), promised(1, Ballot{}, "")), `accept to "0" at 1: "mine", own false`)

@@ -6,24 +6,24 @@ import (
 	"testing"
 )
 
-// do runs one simulation: random steps with faults, and then a fault-free phase. Regardless of the
+// simulate runs one simulation: random steps with faults, and then a fault-free phase. Regardless of the
 // state that the faults left, a single proposer must then decide its open instance and the next
 // one.
-func (w *run) do() {
+func (w *run) simulate() {
 	for range runSteps {
 		if w.step(); w.problem != "" {
 			return
 		}
 	}
-	w.calm()
+	w.drain()
 	alone := w.rng.IntN(runProposers)
 	for i := range w.nodes {
 		if i != alone {
 			w.nodes[i].p = nil
 		}
-		w.teach(i, alone)
+		w.sendDecision(i, alone)
 	}
-	w.calm()
+	w.drain()
 	for range 2 {
 		before := w.nodes[alone].known
 		for attempt := 0; w.nodes[alone].known == before && w.problem == ""; attempt++ {
@@ -31,7 +31,7 @@ func (w *run) do() {
 				w.fail("node %d is alone and does not decide instance %d", alone, before+1)
 			}
 			w.propose(alone)
-			w.calm()
+			w.drain()
 		}
 	}
 	for i := range w.nodes {
@@ -49,7 +49,7 @@ func TestRandom(t *testing.T) {
 	instances := 0
 	for seed := range *seedsFlag {
 		w := newRun(t, allRules(), seed)
-		if w.do(); w.problem != "" {
+		if w.simulate(); w.problem != "" {
 			t.Fatalf("seed %d: %s", seed, w.problem)
 		}
 		instances += len(w.chosen)
@@ -59,27 +59,27 @@ func TestRandom(t *testing.T) {
 	}
 	t.Logf("%d steps, %d instances: %+v", *seedsFlag*runSteps, instances, sum)
 	for v, i := reflect.ValueOf(sum), 0; i < v.NumField(); i++ {
-		if v.Field(i).Int() == 0 && *seedsFlag >= enough {
+		if v.Field(i).Int() == 0 && *seedsFlag >= defaultSeeds {
 			t.Errorf("no %s: the runs prove nothing about it", v.Type().Field(i).Name)
 		}
 	}
 }
 
-// rare lists the rules whose absence random runs rarely detect. TestExhaustiveWeakened covers them.
-var rare = []string{"PromiseDurable", "OwnBallotOnce", "SelfFirst"}
+// rarelyDetectedRules lists the rules whose absence random runs rarely detect. TestExhaustiveWeakened covers them.
+var rarelyDetectedRules = []string{"PromiseDurable", "OwnBallotOnce", "SelfFirst"}
 
 // TestRandomWeakened disables each of the other rules, one at a time, and checks that some run
 // finds a violation.
 func TestRandomWeakened(t *testing.T) {
 	for _, name := range ruleNames() {
-		if slices.Contains(rare, name) {
+		if slices.Contains(rarelyDetectedRules, name) {
 			continue
 		}
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
 			for seed := range uint64(500) {
 				w := newRun(t, without(name), seed)
-				if w.do(); w.problem != "" {
+				if w.simulate(); w.problem != "" {
 					t.Logf("seed %d: %s", seed, w.problem)
 					return
 				}

@@ -7,10 +7,10 @@ import (
 	"testing"
 )
 
-var seedsFlag = flag.Uint64("seeds", enough, "how many random runs")
+var seedsFlag = flag.Uint64("seeds", defaultSeeds, "how many random runs")
 
-// enough is a number of seeds that suffices to hit every event that TestRandom counts.
-const enough = 300
+// defaultSeeds is a number of seeds that suffices to hit every event that TestRandom counts.
+const defaultSeeds = 300
 
 // In the randomized simulation, five nodes decide a sequence of instances, and three of them
 // propose. An acceptor handles requests while earlier records await their sync. A crash syncs some
@@ -42,10 +42,10 @@ type pending struct {
 // runMessage is a request, a reply, or the announcement of a decision.
 type runMessage struct {
 	request
-	reply  *Reply
-	from   int
-	p      *Proposer // the requester, which alone receives the reply
-	lesson bool      // announces that the instance was decided with this value
+	reply      *Reply
+	from       int
+	p          *Proposer // the requester, which alone receives the reply
+	isDecision bool      // announces that the instance was decided with this value
 }
 
 // run is one random run.
@@ -66,15 +66,15 @@ type run struct {
 
 // odds holds event probabilities. They are randomized per run, so that different faults dominate.
 type odds struct {
-	crash, teach, propose, sync int // per 1000 steps; the other steps deliver a message
-	lost, again                 int // losses and duplicates per 100 messages
-	deaf                        int // the node, if any, that misses all decision announcements
+	crash, announce, propose, sync int // per 1000 steps; the other steps deliver a message
+	lost, duplicated               int // losses and duplicates per 100 messages
+	laggingNode                    int // the node, if any, that misses all decision announcements
 }
 
 func randomOdds(rng *rand.Rand) odds {
 	return odds{
-		crash: rng.IntN(40), teach: rng.IntN(20), propose: 10 + rng.IntN(100), sync: 100 + rng.IntN(300),
-		lost: rng.IntN(50), again: rng.IntN(50), deaf: rng.IntN(2 * runNodes),
+		crash: rng.IntN(40), announce: rng.IntN(20), propose: 10 + rng.IntN(100), sync: 100 + rng.IntN(300),
+		lost: rng.IntN(50), duplicated: rng.IntN(50), laggingNode: rng.IntN(2 * runNodes),
 	}
 }
 
@@ -84,7 +84,7 @@ type runChoice struct {
 }
 
 type runStats struct {
-	Crashes, LostWrites, Refusals, Preempted, Foreign, Own, Taught, Behind, Past, Decided int
+	Crashes, LostWrites, Refusals, Preempted, Foreign, Own, DecisionsSent, Behind, Past, Decided int
 }
 
 func newRun(t *testing.T, r rules, seed uint64) *run {
@@ -116,7 +116,7 @@ func (w *run) start(i int) {
 		}
 	}
 	var err error
-	if n.a, err = NewAcceptor(testNode(i), testInstance(w.t, n.known+1, runNodes), []byte(n.last), w.rules.restarted(record)); err != nil {
+	if n.a, err = NewAcceptor(testNode(i), testInstance(w.t, n.known+1, runNodes), []byte(n.last), w.rules.recoveredRecord(record)); err != nil {
 		w.t.Fatal(err)
 	}
 	n.p, n.queued = nil, nil
@@ -164,8 +164,8 @@ func (w *run) vote(i int, m runMessage) {
 	}
 }
 
-// claim checks that a value reported as chosen really was chosen.
-func (w *run) claim(who string, instance uint64, value string) {
+// checkChosen checks that a value reported as chosen really was chosen.
+func (w *run) checkChosen(who string, instance uint64, value string) {
 	if c, ok := w.chosen[instance]; !ok || c.value != value {
 		w.fail("instance %d: %s says %q was chosen, it was %+v", instance, who, value, c)
 	}
@@ -173,18 +173,18 @@ func (w *run) claim(who string, instance uint64, value string) {
 
 func (w *run) deliver(m runMessage) {
 	switch {
-	case m.lesson:
+	case m.isDecision:
 		w.learn(m.to, m.instance, m.value)
 	case m.reply != nil:
-		w.hear(m)
+		w.handleReply(m)
 	default:
-		w.ask(m)
+		w.handleRequest(m)
 	}
 }
 
-func (w *run) ask(m runMessage) {
+func (w *run) handleRequest(m runMessage) {
 	n := &w.nodes[m.to]
-	reply, record, err := w.rules.ask(n.a, m.request)
+	reply, record, err := w.rules.deliverToAcceptor(n.a, m.request)
 	if err != nil {
 		return // only disabled rules cause errors here; other tests cover them
 	}
@@ -210,16 +210,16 @@ func (w *run) ask(m runMessage) {
 	}
 }
 
-func (w *run) hear(m runMessage) {
+func (w *run) handleReply(m runMessage) {
 	for i := range w.nodes {
 		if n := &w.nodes[i]; n.p != nil && n.p == m.p {
-			w.act(i, w.rules.tell(n.p, testNode(m.from), *m.reply))
+			w.executeStep(i, w.rules.deliverToProposer(n.p, testNode(m.from), *m.reply))
 		}
 	}
 }
 
-// act executes a step of node i's proposer.
-func (w *run) act(i int, s Step) {
+// executeStep executes a step of node i's proposer.
+func (w *run) executeStep(i int, s Step) {
 	n := &w.nodes[i]
 	switch s.Action {
 	case Prepare, Accept:
@@ -229,8 +229,8 @@ func (w *run) act(i int, s Step) {
 			w.messages = append(w.messages, m)
 		}
 	case SendDecision:
-		w.stats.Taught++
-		w.teach(i, n.p.instance.index(s.To[0]))
+		w.stats.DecisionsSent++
+		w.sendDecision(i, n.p.instance.index(s.To[0]))
 	case BackOff:
 		if !s.Ballot.IsZero() {
 			w.stats.Preempted++
@@ -241,25 +241,25 @@ func (w *run) act(i int, s Step) {
 		} else {
 			w.stats.Foreign++
 		}
-		w.claim("a proposer", n.p.instance.number, string(s.Value))
+		w.checkChosen("a proposer", n.p.instance.number, string(s.Value))
 		w.learn(i, n.p.instance.number, string(s.Value))
 		for to := range w.nodes {
-			w.teach(i, to)
+			w.sendDecision(i, to)
 		}
 	case Outdated:
 		n.p = nil
 	}
 }
 
-// teach sends one node's latest decision to another node.
-func (w *run) teach(from, to int) {
+// sendDecision sends one node's latest decision to another node.
+func (w *run) sendDecision(from, to int) {
 	if n := &w.nodes[from]; n.known > 0 {
-		w.messages = append(w.messages, runMessage{lesson: true, request: request{to: to, instance: n.known, value: n.last}})
+		w.messages = append(w.messages, runMessage{isDecision: true, request: request{to: to, instance: n.known, value: n.last}})
 	}
 }
 
 func (w *run) learn(i int, instance uint64, value string) {
-	w.claim("a lesson", instance, value)
+	w.checkChosen("a lesson", instance, value)
 	n := &w.nodes[i]
 	if instance > n.known {
 		n.known, n.last = instance, value
@@ -280,8 +280,8 @@ func (w *run) propose(i int) {
 			w.t.Fatal(err)
 		}
 	}
-	w.act(i, n.p.OnTimeout())
-	w.act(i, w.rules.start(n.p))
+	w.executeStep(i, n.p.OnTimeout())
+	w.executeStep(i, w.rules.start(n.p))
 }
 
 func (w *run) step() {
@@ -293,8 +293,8 @@ func (w *run) step() {
 	switch {
 	case below(w.odds.crash):
 		w.crash(i)
-	case below(w.odds.teach):
-		w.teach(i, w.rng.IntN(runNodes))
+	case below(w.odds.announce):
+		w.sendDecision(i, w.rng.IntN(runNodes))
 	case below(w.odds.propose):
 		w.propose(i % runProposers)
 	case below(w.odds.sync):
@@ -304,18 +304,18 @@ func (w *run) step() {
 	case len(w.messages) > 0:
 		k := w.rng.IntN(len(w.messages))
 		m := w.messages[k]
-		if w.rng.IntN(100) >= w.odds.again || len(w.messages) > runMessages {
+		if w.rng.IntN(100) >= w.odds.duplicated || len(w.messages) > runMessages {
 			w.messages[k] = w.messages[len(w.messages)-1]
 			w.messages = w.messages[:len(w.messages)-1]
 		}
-		if w.rng.IntN(100) >= w.odds.lost && !(m.lesson && m.to == w.odds.deaf) {
+		if w.rng.IntN(100) >= w.odds.lost && !(m.isDecision && m.to == w.odds.laggingNode) {
 			w.deliver(m)
 		}
 	}
 }
 
-// calm delivers all messages and syncs all records in order, until none is left.
-func (w *run) calm() {
+// drain delivers all messages and syncs all records in order, until none is left.
+func (w *run) drain() {
 	for busy := true; busy && w.problem == ""; {
 		busy = len(w.messages) > 0
 		if busy {

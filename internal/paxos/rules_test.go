@@ -47,7 +47,7 @@ func without(name string) rules {
 
 // request is what a proposer sends to one acceptor.
 type request struct {
-	do       Action // Prepare or Accept
+	action   Action // Prepare or Accept
 	instance uint64
 	ballot   Ballot
 	value    string
@@ -66,8 +66,8 @@ func (r rules) start(p *Proposer) Step {
 	return s
 }
 
-// sent returns b as acceptors receive it.
-func (r rules) sent(p *Proposer, b Ballot) Ballot {
+// wireBallot returns b as acceptors receive it.
+func (r rules) wireBallot(p *Proposer, b Ballot) Ballot {
 	if !r.NodeInBallot {
 		b.Node = p.instance.acceptors[len(p.instance.acceptors)-1]
 	}
@@ -76,13 +76,13 @@ func (r rules) sent(p *Proposer, b Ballot) Ballot {
 
 // request returns the request that step s sends to the acceptor with index to.
 func (r rules) request(p *Proposer, s Step, to int) request {
-	return request{do: s.Action, instance: p.instance.number, ballot: r.sent(p, s.Ballot), value: string(s.Value), to: to}
+	return request{action: s.Action, instance: p.instance.number, ballot: r.wireBallot(p, s.Ballot), value: string(s.Value), to: to}
 }
 
-// ask delivers a request to an acceptor.
-func (r rules) ask(a *Acceptor, m request) (Reply, *Record, error) {
+// deliverToAcceptor delivers a request to an acceptor.
+func (r rules) deliverToAcceptor(a *Acceptor, m request) (Reply, *Record, error) {
 	promised := a.record.Promised
-	if m.do == Prepare {
+	if m.action == Prepare {
 		if again := m.ballot == promised && m.ballot.Node == a.self; again && !r.OwnBallotOnce {
 			a.record.Promised = Ballot{}
 		}
@@ -101,8 +101,8 @@ func (r rules) ask(a *Acceptor, m request) (Reply, *Record, error) {
 	return reply, record, err
 }
 
-// tell delivers a reply to a proposer.
-func (r rules) tell(p *Proposer, from ring.NodeID, reply Reply) Step {
+// deliverToProposer delivers a reply to a proposer.
+func (r rules) deliverToProposer(p *Proposer, from ring.NodeID, reply Reply) Step {
 	if !r.NodeInBallot && reply.Kind != Rejected {
 		reply.Ballot.Node = p.self
 	}
@@ -135,8 +135,8 @@ func (r rules) tell(p *Proposer, from ring.NodeID, reply Reply) Step {
 	return p.Handle(from, reply)
 }
 
-// restarted returns the record that an acceptor recovers after a restart.
-func (r rules) restarted(disk Record) Record {
+// recoveredRecord returns the record that an acceptor recovers after a restart.
+func (r rules) recoveredRecord(disk Record) Record {
 	if !r.PromiseDurable {
 		disk.Promised = disk.Accepted
 	}

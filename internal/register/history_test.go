@@ -6,8 +6,8 @@ import (
 	"testing"
 )
 
-// window is how long a request ID can take effect after it was generated.
-const window = 40
+// requestIDLifetime is how long a request ID can take effect after it was generated.
+const requestIDLifetime = 40
 
 // link is a value of the item, linked to the value that it was derived from. Evaluators follow the
 // chain back to a link made from an empty register, where request IDs were lost. The history
@@ -23,7 +23,7 @@ type link struct {
 	present bool // false: a tombstone
 }
 
-func (l *link) there() bool { return l != nil && l.present }
+func (l *link) exists() bool { return l != nil && l.present }
 
 // find returns the link that the request created, or nil.
 func (l *link) find(request int) *link {
@@ -50,48 +50,48 @@ const (
 
 // call is a client operation. After a timeout, the client may retry it with the same request ID.
 type call struct {
-	id, born int
-	cond     condition
-	expected int // the write ID that ifWrite expects
-	since    int // position of the latest link observed before the call began
-	asks     *attempt
-	tries    int
-	done     bool
+	id, startedAt  int
+	cond           condition
+	expected       int // the write ID that ifWrite expects
+	since          int // position of the latest link observed before the call began
+	currentAttempt *attempt
+	tries          int
+	done           bool
 }
 
 // history checks client observations against one linear order: every observed value is in the
 // order, none precedes a value observed before its call began, and no request appears twice or
 // after it was refused.
 type history struct {
-	calls    []*call
-	told     *link // the latest link that a client has observed
-	gone     *link // the latest purged link; the parent of writes to an empty register
-	counted  map[int]bool
-	rejected map[int]bool
-	answers  int
-	wrong    string
+	calls           []*call
+	lastObserved    *link // the latest link that a client has observed
+	lastPurged      *link // the latest purged link; the parent of writes to an empty register
+	appliedRequests map[int]bool
+	rejected        map[int]bool
+	answers         int
+	violation       string
 }
 
-// judge returns the Evaluator that a coordinator uses for c.
-func (w *world) judge(c *call) Evaluator[*link] {
+// evaluatorFor returns the Evaluator that a coordinator uses for c.
+func (w *world) evaluatorFor(c *call) Evaluator[*link] {
 	return func(base *link, nothing, again bool) (Decision, *link) {
 		parent := base
 		if nothing {
-			base, parent = nil, w.gone
+			base, parent = nil, w.lastPurged
 		}
 		next := link{n: parent.n + 1, parent: parent, first: nothing, at: w.time, request: c.id, present: c.cond != ifPresent}
-		holds := c.cond == always || c.cond == ifAbsent && !base.there() || c.cond == ifPresent && base.there() ||
-			c.cond == ifWrite && base.there() && base.write == c.expected
+		holds := c.cond == always || c.cond == ifAbsent && !base.exists() || c.cond == ifPresent && base.exists() ||
+			c.cond == ifWrite && base.exists() && base.write == c.expected
 		switch known := base.find(c.id); {
 		case known != nil && known.refused:
 			return AlreadyRefused, nil
 		case known != nil:
 			return AlreadyApplied, nil
 		case holds:
-			next.write = w.draw()
+			next.write = w.nextID()
 			return Apply, &next
-		case again && w.flaw != refusalsNotNoted:
-			if next.refused, next.present = true, base.there(); base != nil {
+		case again && w.bug != refusalsNotRecorded:
+			if next.refused, next.present = true, base.exists(); base != nil {
 				next.write = base.write
 			}
 			return RecordRefusal, &next
@@ -104,126 +104,126 @@ func (w *world) judge(c *call) Evaluator[*link] {
 // write, has no other write to the item in flight.
 func (w *world) send(c *call, at int) {
 	o := w.owners[at]
-	if o.blind || !slices.Contains(w.members(o.mem.epoch), at) || c.cond != reads && o.busy != nil {
+	if o.rebuilding || !slices.Contains(w.members(o.mem.epoch), at) || c.cond != reads && o.activeWrite != nil {
 		return
 	}
 	a := &attempt{call: c, at: at}
 	if c.cond == reads {
 		a.read = new(Read[*link])
 	} else {
-		a.change = NewChange(w.judge(c), c.tries > 0)
-		o.busy = a
+		a.change = NewChange(w.evaluatorFor(c), c.tries > 0)
+		o.activeWrite = a
 	}
-	c.asks = a
+	c.currentAttempt = a
 	c.tries++
 	w.start(a)
 }
 
-func (w *world) tell(a *attempt, s Step[*link]) {
+func (w *world) respond(a *attempt, s Step[*link]) {
 	c := a.call
-	if c.done || a != c.asks {
+	if c.done || a != c.currentAttempt {
 		return // the client no longer waits for this attempt
 	}
 	c.done = true
 	w.answers++
 	at := s.Value
 	if at == nil {
-		at = w.gone
+		at = w.lastPurged
 	}
 	if found := at.find(c.id); found != nil && found.n <= c.since || found == nil && at.n < c.since {
-		w.wrong = "an answer is older than what was told before its call began"
+		w.violation = "an answer is older than what was told before its call began"
 		return
 	}
-	w.seen(at)
+	w.recordObserved(at)
 	refused := s.Decision == Refuse || s.Decision == RecordRefusal || s.Decision == AlreadyRefused
 	switch {
 	case c.cond == reads:
-	case refused && w.counted[c.id]:
-		w.wrong = "a request was refused and took effect"
+	case refused && w.appliedRequests[c.id]:
+		w.violation = "a request was refused and took effect"
 	case refused:
 		w.rejected[c.id] = true
-	case !w.counted[c.id]:
-		w.wrong = "a request was acknowledged without effect"
+	case !w.appliedRequests[c.id]:
+		w.violation = "a request was acknowledged without effect"
 	}
 }
 
-// seen records that a client observed l, and checks that l is consistent with the linear order.
-func (w *world) seen(l *link) {
-	if l.n <= w.told.n {
-		at := w.told
+// recordObserved records that a client observed l, and checks that l is consistent with the linear order.
+func (w *world) recordObserved(l *link) {
+	if l.n <= w.lastObserved.n {
+		at := w.lastObserved
 		for at.n > l.n {
 			at = at.parent
 		}
 		if at != l {
-			w.wrong = "two answers are of different histories: a write is lost"
+			w.violation = "two answers are of different histories: a write is lost"
 		}
 		return
 	}
 	at := l
-	for ; at.n > w.told.n; at = at.parent {
+	for ; at.n > w.lastObserved.n; at = at.parent {
 		switch {
 		case at.refused:
-		case w.counted[at.request]:
-			w.wrong = "a request took effect twice"
+		case w.appliedRequests[at.request]:
+			w.violation = "a request took effect twice"
 		case w.rejected[at.request]:
-			w.wrong = "a request was refused and took effect"
+			w.violation = "a request was refused and took effect"
 		default:
-			w.counted[at.request] = true
+			w.appliedRequests[at.request] = true
 		}
 	}
-	if at != w.told {
-		w.wrong = "two answers are of different histories: a write is lost"
+	if at != w.lastObserved {
+		w.violation = "two answers are of different histories: a write is lost"
 	}
-	w.told = l
+	w.lastObserved = l
 }
 
-// trouble is a category of fault or background activity.
-type trouble int
+// faultKind is a category of fault or background activity.
+type faultKind int
 
 const (
-	late    trouble = iota // message loss, coordinator timeouts and repair
-	crashes                // process restarts
-	moves
-	upkeep // watermark rounds, purges and disk loss
+	messageFaults faultKind = iota // message loss, coordinator timeouts and repair
+	crashes                        // process restarts
+	rebalances
+	maintenance // watermark rounds, purges and disk loss
 )
 
-func (w *world) step(mood trouble) {
+func (w *world) step(mood faultKind) {
 	i := w.IntN(len(w.owners))
 	if w.IntN(5) == 0 {
 		w.time++
 	}
 	switch p := w.IntN(100); {
 	case p < 42 && len(w.requests) > 0:
-		r := draw(w, &w.requests)
+		r := takeRandom(w, &w.requests)
 		if w.IntN(20) == 0 { // duplicate the request
 			w.requests = append(w.requests, r)
 		}
 		w.admit(r)
 		if w.IntN(3) > 0 {
-			w.work(r.to)
+			w.executeQueued(r.to)
 		}
 		if w.IntN(2) > 0 {
 			w.sync(r.to)
 		}
 	case p < 52:
-		w.work(i)
+		w.executeQueued(i)
 		if w.IntN(2) > 0 {
 			w.sync(i)
 		}
 	case p < 82 && len(w.replies) > 0:
-		w.receive(draw(w, &w.replies))
+		w.receive(takeRandom(w, &w.replies))
 	case p < 88:
 		w.client(i)
 	default:
 		if w.IntN(2) == 0 {
-			mood = trouble(w.IntN(4))
+			mood = faultKind(w.IntN(4))
 		}
-		w.befall(mood, i)
+		w.injectFault(mood, i)
 	}
 }
 
-// draw removes and returns a random element.
-func draw[T any](w *world, from *[]T) T {
+// takeRandom removes and returns a random element.
+func takeRandom[T any](w *world, from *[]T) T {
 	i, last := w.IntN(len(*from)), len(*from)-1
 	t := (*from)[i]
 	(*from)[i] = (*from)[last]
@@ -231,15 +231,15 @@ func draw[T any](w *world, from *[]T) T {
 	return t
 }
 
-func (w *world) befall(what trouble, i int) {
+func (w *world) injectFault(what faultKind, i int) {
 	switch what {
-	case late:
+	case messageFaults:
 		if len(w.requests) > 0 {
-			draw(w, &w.requests)
+			takeRandom(w, &w.requests)
 		}
 		if len(w.calls) > 0 {
-			if a := w.calls[w.IntN(len(w.calls))].asks; a != nil {
-				w.impatience(a)
+			if a := w.calls[w.IntN(len(w.calls))].currentAttempt; a != nil {
+				w.onTimeout(a)
 			}
 		}
 		w.repair(i, w.IntN(len(w.owners)))
@@ -247,34 +247,34 @@ func (w *world) befall(what trouble, i int) {
 		if w.IntN(3) == 0 {
 			w.crash(i)
 		}
-	case moves:
+	case rebalances:
 		for range 6 {
-			w.pull(w.IntN(len(w.owners)), w.IntN(len(w.owners)))
+			w.streamFrom(w.IntN(len(w.owners)), w.IntN(len(w.owners)))
 		}
-		w.move()
+		w.advanceRebalance()
 		if w.IntN(6) == 0 {
 			w.learn(i, w.IntN(len(w.epochs)))
 		}
-	case upkeep:
-		w.keepUp(i)
+	case maintenance:
+		w.runMaintenance(i)
 	}
 }
 
 // repair sends one owner's state to another owner.
 func (w *world) repair(from, to int) {
 	s, o := w.owners[from], w.owners[to]
-	if s.blind || o.blind || !slices.Contains(w.members(s.mem.epoch), from) {
+	if s.rebuilding || o.rebuilding || !slices.Contains(w.members(s.mem.epoch), from) {
 		return
 	}
 	w.learn(to, s.mem.epoch)
 	if o.mem.epoch == s.mem.epoch && slices.Contains(w.members(s.mem.epoch), to) {
-		w.mend(&o.mem, s.mem)
+		w.repairReplica(&o.mem, s.mem)
 	}
 }
 
 // client starts a new call or retries a pending one.
 func (w *world) client(i int) {
-	w.calls = slices.DeleteFunc(w.calls, func(c *call) bool { return c.done || w.time > c.born+2*window })
+	w.calls = slices.DeleteFunc(w.calls, func(c *call) bool { return c.done || w.time > c.startedAt+2*requestIDLifetime })
 	if len(w.calls) > 0 && w.IntN(2) == 0 {
 		if c := w.calls[w.IntN(len(w.calls))]; c.tries < 4 {
 			w.send(c, i)
@@ -282,15 +282,15 @@ func (w *world) client(i int) {
 		return
 	}
 	if len(w.calls) < 6 {
-		c := &call{id: w.draw(), born: w.time, cond: condition(w.IntN(5)), expected: w.told.write, since: w.told.n}
+		c := &call{id: w.nextID(), startedAt: w.time, cond: condition(w.IntN(5)), expected: w.lastObserved.write, since: w.lastObserved.n}
 		w.calls = append(w.calls, c)
 		w.send(c, i)
 	}
 }
 
-// keepUp runs a watermark round, purges, loses a disk or rebuilds one. It does nothing during a
+// runMaintenance runs a watermark round, purges, loses a disk or rebuilds one. It does nothing during a
 // rebalance.
-func (w *world) keepUp(i int) {
+func (w *world) runMaintenance(i int) {
 	e := len(w.epochs) - 1
 	members := w.members(e)
 	if w.epochs[e].next >= 0 {
@@ -300,16 +300,16 @@ func (w *world) keepUp(i int) {
 		w.learn(j, e)
 	}
 	switch {
-	case w.anyBlind():
-		if w.owners[i].blind && w.IntN(3) == 0 {
+	case w.anyRebuilding():
+		if w.owners[i].rebuilding && w.IntN(3) == 0 {
 			w.rebuild(i)
 		}
 	case w.IntN(4) == 0:
-		w.round(members)
+		w.watermarkRound(members)
 	case w.IntN(10) == 0 && w.replicas > 2 && slices.Contains(members, i):
 		w.loseDisk(i)
 	case slices.Contains(members, i):
-		w.forget(i)
+		w.maybePurge(i)
 	}
 }
 
@@ -318,16 +318,16 @@ var (
 	first = flag.Uint64("first", 0, "the first of them")
 )
 
-// play runs one simulation. It returns the violation, if any, and the number of client responses.
-func play(seed uint64, broken flaw) (wrong string, answers int) {
+// simulate runs one simulation. It returns the violation, if any, and the number of client responses.
+func simulate(seed uint64, broken plantedBug) (wrong string, answers int) {
 	w := newWorld(seed, broken)
-	mood := trouble(w.IntN(4)) // at least half of a run's faults are of this kind
+	mood := faultKind(w.IntN(4)) // at least half of a run's faults are of this kind
 	for range 2500 {
-		if w.step(mood); w.wrong != "" {
+		if w.step(mood); w.violation != "" {
 			break
 		}
 	}
-	return w.wrong, w.answers
+	return w.violation, w.answers
 }
 
 // TestLinearizableHistory simulates random clusters in which owners crash, lose their disks and are replaced.
@@ -335,7 +335,7 @@ func play(seed uint64, broken flaw) (wrong string, answers int) {
 func TestLinearizableHistory(t *testing.T) {
 	answers := 0
 	for seed := *first; seed < *first+*seeds; seed++ {
-		wrong, n := play(seed, none)
+		wrong, n := simulate(seed, none)
 		if answers += n; wrong != "" {
 			t.Fatalf("seed %d: %s", seed, wrong)
 		}
@@ -345,13 +345,13 @@ func TestLinearizableHistory(t *testing.T) {
 	}
 }
 
-// TestRulesMatter plants one bug at a time, and checks that the simulation detects it.
-func TestRulesMatter(t *testing.T) {
-	for _, broken := range []flaw{answersBeforeSync, acceptPromisesNothing, repairVotes, moveByNewOwners, refusalsNotNoted} {
+// TestPlantedBugsAreDetected plants one bug at a time, and checks that the simulation detects it.
+func TestPlantedBugsAreDetected(t *testing.T) {
+	for _, broken := range []plantedBug{answersBeforeSync, acceptPromisesNothing, repairVotes, rebalanceIgnoresOldOwners, refusalsNotRecorded} {
 		t.Run(string(broken), func(t *testing.T) {
 			t.Parallel()
 			for seed := range uint64(20_000) {
-				if wrong, _ := play(seed, broken); wrong != "" {
+				if wrong, _ := simulate(seed, broken); wrong != "" {
 					t.Logf("seed %d: %s", seed, wrong)
 					return
 				}

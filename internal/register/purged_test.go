@@ -6,9 +6,9 @@ import (
 	"github.com/starling-db/starling/causal"
 )
 
-// holding returns the answer of an owner that has accepted value at the given ballot. Ballot 0
+// answerWith returns the answer of an owner that has accepted value at the given ballot. Ballot 0
 // means an empty register.
-func holding(value string, ballot uint64, floor, purgeLevel causal.HLC) Answer[string] {
+func answerWith(value string, ballot uint64, floor, purgeLevel causal.HLC) Answer[string] {
 	a := Answer[string]{Granted: true, LowWatermark: floor, GCThreshold: purgeLevel}
 	if ballot > 0 {
 		a.Accepted, a.Value = Ballot{Number: ballot, Actor: 1}, value
@@ -16,7 +16,7 @@ func holding(value string, ballot uint64, floor, purgeLevel causal.HLC) Answer[s
 	return a
 }
 
-func both(counted func(int) bool) bool { return counted(0) && counted(1) }
+func bothOwnersQuorum(counted func(int) bool) bool { return counted(0) && counted(1) }
 
 // Reads and writes start from the same value, whichever owner answers first.
 func TestObsoleteValues(t *testing.T) {
@@ -26,18 +26,18 @@ func TestObsoleteValues(t *testing.T) {
 		want    string
 		agreed  bool
 	}{
-		{"deleted and purged", [2]Answer[string]{holding("old", 10, 15, 5), holding("", 0, 60, 50)}, "", true},
-		{"at the threshold", [2]Answer[string]{holding("old", 50, 49, 0), holding("", 0, 60, 50)}, "", true},
-		{"above the threshold", [2]Answer[string]{holding("new", 51, 0, 0), holding("", 0, 60, 50)}, "new", false},
-		{"lost by the other", [2]Answer[string]{holding("live", 10, 50, 5), holding("", 0, 60, 50)}, "live", false},
-		{"held by both", [2]Answer[string]{holding("live", 10, 0, 0), holding("live", 10, 60, 50)}, "live", true},
-		{"never chosen", [2]Answer[string]{holding("lost", 20, 0, 0), holding("live", 10, 60, 50)}, "live", false},
-		{"written again", [2]Answer[string]{holding("old", 10, 0, 0), holding("new", 70, 60, 50)}, "new", false},
+		{"deleted and purged", [2]Answer[string]{answerWith("old", 10, 15, 5), answerWith("", 0, 60, 50)}, "", true},
+		{"at the threshold", [2]Answer[string]{answerWith("old", 50, 49, 0), answerWith("", 0, 60, 50)}, "", true},
+		{"above the threshold", [2]Answer[string]{answerWith("new", 51, 0, 0), answerWith("", 0, 60, 50)}, "new", false},
+		{"lost by the other", [2]Answer[string]{answerWith("live", 10, 50, 5), answerWith("", 0, 60, 50)}, "live", false},
+		{"held by both", [2]Answer[string]{answerWith("live", 10, 0, 0), answerWith("live", 10, 60, 50)}, "live", true},
+		{"never chosen", [2]Answer[string]{answerWith("lost", 20, 0, 0), answerWith("live", 10, 60, 50)}, "live", false},
+		{"written again", [2]Answer[string]{answerWith("old", 10, 0, 0), answerWith("new", 70, 60, 50)}, "new", false},
 	} {
 		t.Run(c.name, func(t *testing.T) {
 			for _, order := range [][2]int{{0, 1}, {1, 0}} {
 				var read Read[string]
-				read.Begin(both)
+				read.Begin(bothOwnersQuorum)
 				read.OnAnswer(order[0], c.answers[order[0]])
 				step := read.OnAnswer(order[1], c.answers[order[1]])
 				got := step.Value
@@ -54,7 +54,7 @@ func TestObsoleteValues(t *testing.T) {
 					}
 					return Apply, base + "+"
 				}, false)
-				change.Begin(0, both, nil, func() Ballot { return Ballot{Number: 100, Actor: 2} })
+				change.Begin(0, bothOwnersQuorum, nil, func() Ballot { return Ballot{Number: 100, Actor: 2} })
 				change.OnAnswer(order[0], c.answers[order[0]])
 				if got := change.OnAnswer(order[1], c.answers[order[1]]).Send.Value; got != c.want+"+" {
 					t.Errorf("write proposes %q, want %q", got, c.want+"+")
@@ -68,11 +68,11 @@ func TestObsoleteValues(t *testing.T) {
 // live value would look obsolete.
 func TestReadKeepsWatermarks(t *testing.T) {
 	var read Read[string]
-	read.Begin(both)
-	read.OnAnswer(0, holding("live", 10, 50, 5))
-	read.OnAnswer(1, holding("", 0, 60, 50))
+	read.Begin(bothOwnersQuorum)
+	read.OnAnswer(0, answerWith("live", 10, 50, 5))
+	read.OnAnswer(1, answerWith("", 0, 60, 50))
 	read.WriteBack()
-	if step := read.OnAnswer(0, holding("live", 10, 0, 0)); step.Done {
+	if step := read.OnAnswer(0, answerWith("live", 10, 0, 0)); step.Done {
 		t.Errorf("the read returns %q", step.Value)
 	}
 }

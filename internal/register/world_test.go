@@ -9,38 +9,38 @@ import (
 // are replaced, the messages between them, and the glue around Register, Change and Read.
 // history_test.go has the clients and the checker.
 
-// flaw is a planted bug, which shows that the checker detects violations.
-type flaw string
+// plantedBug is a planted bug, which shows that the checker detects violations.
+type plantedBug string
 
 const (
-	none                  flaw = ""
-	answersBeforeSync     flaw = "an owner answers before its disk has it"
-	acceptPromisesNothing flaw = "to accept a change promises no next ballot"
-	repairVotes           flaw = "what repair brings counts as a vote"
-	moveByNewOwners       flaw = "a move of the ring goes by the new owners alone"
-	refusalsNotNoted      flaw = "a refusal is not noted when the call is repeated"
+	none                      plantedBug = ""
+	answersBeforeSync         plantedBug = "an owner answers before its disk has it"
+	acceptPromisesNothing     plantedBug = "to accept a change promises no next ballot"
+	repairVotes               plantedBug = "what repair brings counts as a vote"
+	rebalanceIgnoresOldOwners plantedBug = "a move of the ring goes by the new owners alone"
+	refusalsNotRecorded       plantedBug = "a refusal is not noted when the call is repeated"
 )
 
-// copies is an owner's state for the item.
-type copies struct {
+// replicaState is an owner's state for the item.
+type replicaState struct {
 	Register[*link]
-	attested uint64
-	epoch    int
+	closedTimestamp uint64
+	epoch           int
 }
 
 type owner struct {
-	mem, disk copies
-	queue     []request // admitted but not yet executed
-	held      []reply   // executed but not yet synced
-	actor     uint64
-	clock     uint64 // highest ballot number generated or observed
-	blind     bool   // lost its disk, and is excluded from quorums
-	lead      *PreparedBallot[*link]
-	busy      *attempt // the in-flight write that it coordinates
+	mem, disk      replicaState
+	queue          []request // admitted but not yet executed
+	held           []reply   // executed but not yet synced
+	actor          uint64
+	clock          uint64 // highest ballot number generated or observed
+	rebuilding     bool   // lost its disk, and is excluded from quorums
+	preparedBallot *PreparedBallot[*link]
+	activeWrite    *attempt // the in-flight write that it coordinates
 
-	floor, purge int
-	sources      map[int]bool
-	complete     map[int]bool
+	lowWatermark, gcThreshold int
+	sources                   map[int]bool
+	complete                  map[int]bool
 }
 
 type request struct {
@@ -51,10 +51,10 @@ type request struct {
 
 type reply struct {
 	Answer[*link]
-	attested            uint64
-	place, epoch, round int
-	to                  *attempt
-	stale               bool
+	closedTimestamp          uint64
+	ownerIndex, epoch, round int
+	to                       *attempt
+	stale                    bool
 }
 
 // attempt is a coordinator's state for one call.
@@ -70,7 +70,7 @@ type attempt struct {
 
 type world struct {
 	*rand.Rand
-	flaw     flaw
+	bug      plantedBug
 	replicas int
 	layouts  [][]int
 	epochs   []epoch
@@ -82,62 +82,62 @@ type world struct {
 	history
 }
 
-func newWorld(seed uint64, broken flaw) *world {
-	w := &world{Rand: rand.New(rand.NewPCG(seed, 1)), flaw: broken, epochs: []epoch{{0, -1, 0, -1}}}
+func newWorld(seed uint64, broken plantedBug) *world {
+	w := &world{Rand: rand.New(rand.NewPCG(seed, 1)), bug: broken, epochs: []epoch{{0, -1, 0, -1}}}
 	w.replicas = []int{3, 3, 2, 5}[w.IntN(4)]
 	never := &link{}
-	w.history = history{told: never, gone: never, counted: map[int]bool{}, rejected: map[int]bool{}}
+	w.history = history{lastObserved: never, lastPurged: never, appliedRequests: map[int]bool{}, rejected: map[int]bool{}}
 	nodes := w.replicas + w.IntN(3)
 	for range 4 {
 		w.layouts = append(w.layouts, w.Perm(nodes)[:w.replicas])
 	}
 	for range nodes {
-		w.owners = append(w.owners, &owner{actor: uint64(w.draw()), sources: map[int]bool{}, complete: map[int]bool{0: true}})
+		w.owners = append(w.owners, &owner{actor: uint64(w.nextID()), sources: map[int]bool{}, complete: map[int]bool{0: true}})
 	}
 	return w
 }
 
-func (w *world) draw() int { w.ids++; return w.ids }
+func (w *world) nextID() int { w.ids++; return w.ids }
 
 // start starts or restarts the protocol for an attempt.
 func (w *world) start(a *attempt) {
 	o := w.owners[a.at]
-	a.epoch, a.round = o.mem.epoch, w.draw()
-	if a.starts++; a.starts > 8 || a.change != nil && w.time > a.call.born+window {
+	a.epoch, a.round = o.mem.epoch, w.nextID()
+	if a.starts++; a.starts > 8 || a.change != nil && w.time > a.call.startedAt+requestIDLifetime {
 		w.giveUp(a)
 		return
 	}
 	quorum := w.quorum(a.epoch)
 	if a.read != nil {
-		w.do(a, a.read.Begin(quorum))
+		w.executeStep(a, a.read.Begin(quorum))
 		return
 	}
-	lead := o.lead
-	o.lead = nil
-	w.do(a, a.change.Begin(uint64(a.epoch), quorum, lead, func() Ballot {
+	lead := o.preparedBallot
+	o.preparedBallot = nil
+	w.executeStep(a, a.change.Begin(uint64(a.epoch), quorum, lead, func() Ballot {
 		o.clock = max(o.clock+1, uint64(w.time+8*a.at)) // simulated clock skew
 		return Ballot{Number: o.clock, Actor: o.actor}
 	}))
 }
 
-// do executes a step returned by a Change or a Read.
-func (w *world) do(a *attempt, s Step[*link]) {
+// executeStep executes a step returned by a Change or a Read.
+func (w *world) executeStep(a *attempt, s Step[*link]) {
 	o := w.owners[a.at]
 	switch {
 	case s.Done:
-		if o.busy == a {
-			o.busy = nil
+		if o.activeWrite == a {
+			o.activeWrite = nil
 		}
 		if s.Prepared != nil {
-			o.lead, o.clock = s.Prepared, max(o.clock, s.Prepared.Ballot.Number)
+			o.preparedBallot, o.clock = s.Prepared, max(o.clock, s.Prepared.Ballot.Number)
 		}
 		a.ended = true
-		w.tell(a, s)
+		w.respond(a, s)
 	case s.Retry:
 		w.start(a)
 	case s.Send.Kind != NoMessage:
 		if a.change != nil {
-			a.round = w.draw()
+			a.round = w.nextID()
 		}
 		for _, i := range w.members(a.epoch) {
 			w.requests = append(w.requests, request{s.Send, i, a.epoch, a.round, a})
@@ -147,8 +147,8 @@ func (w *world) do(a *attempt, s Step[*link]) {
 
 func (w *world) giveUp(a *attempt) {
 	a.ended = true
-	if o := w.owners[a.at]; o.busy == a {
-		o.busy = nil
+	if o := w.owners[a.at]; o.activeWrite == a {
+		o.activeWrite = nil
 	}
 }
 
@@ -156,37 +156,37 @@ func (w *world) giveUp(a *attempt) {
 // runs later, as if it waited for a latch.
 func (w *world) admit(r request) {
 	o := w.owners[r.to]
-	if o.blind {
+	if o.rebuilding {
 		return
 	}
 	w.learn(r.to, r.epoch)
 	if r.epoch < o.mem.epoch {
-		w.replies = append(w.replies, reply{place: r.to, epoch: o.mem.epoch, round: r.round, to: r.from, stale: true})
+		w.replies = append(w.replies, reply{ownerIndex: r.to, epoch: o.mem.epoch, round: r.round, to: r.from, stale: true})
 		return
 	}
 	o.queue = append(o.queue, r)
 }
 
-// work executes the admitted requests of owner i. Their replies are held until the next sync.
-func (w *world) work(i int) {
+// executeQueued executes the admitted requests of owner i. Their replies are held until the next sync.
+func (w *world) executeQueued(i int) {
 	o := w.owners[i]
 	for _, r := range o.queue {
 		done := true
 		switch r.Kind {
 		case Prepare:
-			done = o.mem.Prepare(r.Ballot, o.mem.attested)
+			done = o.mem.Prepare(r.Ballot, o.mem.closedTimestamp)
 		case Accept:
-			if done = o.mem.Accept(r.Ballot, r.Value, o.mem.attested); done && w.flaw == acceptPromisesNothing {
+			if done = o.mem.Accept(r.Ballot, r.Value, o.mem.closedTimestamp); done && w.bug == acceptPromisesNothing {
 				o.mem.Promised = r.Ballot
 			}
 		}
 		o.held = append(o.held, reply{
-			Answer: Answer[*link]{Granted: done, Register: o.mem.Register}, attested: o.mem.attested,
-			place: i, epoch: r.epoch, round: r.round, to: r.from,
+			Answer: Answer[*link]{Granted: done, Register: o.mem.Register}, closedTimestamp: o.mem.closedTimestamp,
+			ownerIndex: i, epoch: r.epoch, round: r.round, to: r.from,
 		})
 	}
 	o.queue = nil
-	if w.flaw == answersBeforeSync {
+	if w.bug == answersBeforeSync {
 		w.release(o)
 	}
 }
@@ -214,24 +214,24 @@ func (w *world) receive(r reply) {
 		return
 	}
 	o := w.owners[a.at]
-	o.clock = max(o.clock, r.Promised.Number, r.attested)
+	o.clock = max(o.clock, r.Promised.Number, r.closedTimestamp)
 	switch {
 	case r.stale:
 		w.learn(a.at, r.epoch)
 		w.start(a)
 	case a.change != nil:
-		w.do(a, a.change.OnAnswer(r.place, r.Answer))
+		w.executeStep(a, a.change.OnAnswer(r.ownerIndex, r.Answer))
 	default:
-		w.do(a, a.read.OnAnswer(r.place, r.Answer))
+		w.executeStep(a, a.read.OnAnswer(r.ownerIndex, r.Answer))
 	}
 }
 
-// impatience simulates a coordinator that times out waiting for replies.
-func (w *world) impatience(a *attempt) {
+// onTimeout simulates a coordinator that times out waiting for replies.
+func (w *world) onTimeout(a *attempt) {
 	switch {
 	case a.ended:
 	case a.read != nil && w.IntN(2) > 0:
-		w.do(a, a.read.WriteBack())
+		w.executeStep(a, a.read.WriteBack())
 	case w.IntN(4) > 0:
 		w.start(a)
 	default:
@@ -239,12 +239,12 @@ func (w *world) impatience(a *attempt) {
 	}
 }
 
-// mend repairs one replica from another.
-func (w *world) mend(to *copies, from copies) {
+// repairReplica repairs one replica from another.
+func (w *world) repairReplica(to *replicaState, from replicaState) {
 	if to.Accepted.IsZero() && from.Accepted.IsZero() {
 		return
 	}
-	if to.Learn(from.Register, to.attested) && w.flaw == repairVotes {
+	if to.Learn(from.Register, to.closedTimestamp) && w.bug == repairVotes {
 		to.StoredWithoutVote = false
 	}
 }
@@ -253,11 +253,11 @@ func (w *world) mend(to *copies, from copies) {
 func (w *world) crash(i int) {
 	o := w.owners[i]
 	o.disk.epoch = o.mem.epoch // epochs are always durable
-	o.mem, o.queue, o.held, o.lead, o.busy = o.disk, nil, nil, nil, nil
-	o.actor = uint64(w.draw())
+	o.mem, o.queue, o.held, o.preparedBallot, o.activeWrite = o.disk, nil, nil, nil, nil
+	o.actor = uint64(w.nextID())
 	for _, c := range w.calls {
-		if c.asks != nil && c.asks.at == i {
-			c.asks.ended = true
+		if c.currentAttempt != nil && c.currentAttempt.at == i {
+			c.currentAttempt.ended = true
 		}
 	}
 }
@@ -266,8 +266,8 @@ func (w *world) crash(i int) {
 func (w *world) loseDisk(i int) {
 	w.crash(i)
 	o := w.owners[i]
-	o.mem = copies{epoch: o.mem.epoch}
-	o.disk, o.blind, o.floor, o.purge = o.mem, true, 0, 0
+	o.mem = replicaState{epoch: o.mem.epoch}
+	o.disk, o.rebuilding, o.lowWatermark, o.gcThreshold = o.mem, true, 0, 0
 }
 
 // rebuild repairs a node from all other owners. The node has lost its promises, so it uses the
@@ -278,47 +278,47 @@ func (w *world) rebuild(i int) {
 	for _, j := range members {
 		o.clock = max(o.clock, w.owners[j].clock, uint64(w.time))
 	}
-	o.mem.attested = o.clock
+	o.mem.closedTimestamp = o.clock
 	for _, j := range members {
-		w.mend(&o.mem, w.owners[j].mem)
+		w.repairReplica(&o.mem, w.owners[j].mem)
 	}
-	o.blind = false
+	o.rebuilding = false
 	w.sync(i)
 }
 
-// round runs a watermark round while no rebalance is in progress: all owners close a timestamp,
+// watermarkRound runs a watermark round while no rebalance is in progress: all owners close a timestamp,
 // repair each other, and advance their low watermarks.
-func (w *world) round(members []int) {
+func (w *world) watermarkRound(members []int) {
 	through, lowest := w.time-4, w.time
 	for _, i := range members {
 		o := w.owners[i]
-		o.mem.attested = max(o.mem.attested, uint64(max(through, 0)))
-		lowest = min(lowest, o.floor)
+		o.mem.closedTimestamp = max(o.mem.closedTimestamp, uint64(max(through, 0)))
+		lowest = min(lowest, o.lowWatermark)
 	}
 	for _, i := range members {
 		for _, j := range members {
-			w.mend(&w.owners[i].mem, w.owners[j].mem)
+			w.repairReplica(&w.owners[i].mem, w.owners[j].mem)
 		}
 	}
 	for _, i := range members {
 		w.sync(i)
-		w.owners[i].floor, w.owners[i].purge = through, max(w.owners[i].purge, lowest)
+		w.owners[i].lowWatermark, w.owners[i].gcThreshold = through, max(w.owners[i].gcThreshold, lowest)
 	}
 }
 
-// forget purges a tombstone, or a promise without a value, once it is old enough.
-func (w *world) forget(i int) {
+// maybePurge purges a tombstone, or a promise without a value, once it is old enough.
+func (w *world) maybePurge(i int) {
 	o := w.owners[i]
 	r := &o.mem.Register
 	at := int(r.Promised.Number)
 	if r.Value != nil {
 		at = max(at, r.Value.at)
 	}
-	if r.Value.there() || at+window > o.purge {
+	if r.Value.exists() || at+requestIDLifetime > o.gcThreshold {
 		return
 	}
-	if r.Value != nil && r.Value.n > w.gone.n {
-		w.gone = r.Value
+	if r.Value != nil && r.Value.n > w.lastPurged.n {
+		w.lastPurged = r.Value
 	}
 	*r = Register[*link]{}
 }
@@ -348,8 +348,8 @@ func (w *world) learn(i, e int) {
 	for o.mem.epoch < e {
 		o.mem.epoch++
 		if !slices.Contains(w.members(o.mem.epoch), i) {
-			o.mem = copies{attested: o.mem.attested, epoch: o.mem.epoch}
-			o.disk, o.floor, o.purge = o.mem, 0, 0
+			o.mem = replicaState{closedTimestamp: o.mem.closedTimestamp, epoch: o.mem.epoch}
+			o.disk, o.lowWatermark, o.gcThreshold = o.mem, 0, 0
 		}
 		o.sources = map[int]bool{}
 	}
@@ -362,7 +362,7 @@ func (w *world) quorum(e int) QuorumFunc {
 	sides := []int{at.base}
 	if at.next >= 0 {
 		sides = append(sides, at.next)
-		if w.flaw == moveByNewOwners {
+		if w.bug == rebalanceIgnoresOldOwners {
 			sides = sides[1:]
 		}
 	}
@@ -381,31 +381,31 @@ func (w *world) quorum(e int) QuorumFunc {
 
 func (w *world) majority() int { return w.replicas/2 + 1 }
 
-// pull streams the item to owner i from one more source.
-func (w *world) pull(i, from int) {
+// streamFrom streams the item to owner i from one more source.
+func (w *world) streamFrom(i, from int) {
 	o, s := w.owners[i], w.owners[from]
 	at := w.epochs[o.mem.epoch]
 	origin, into := at.origin, at.base
 	if at.next >= 0 {
 		origin, into = at.nextOrigin, at.next
 	}
-	if !slices.Contains(w.layouts[into], i) || o.complete[origin] || !slices.Contains(w.layouts[at.base], from) || s.mem.epoch > o.mem.epoch || o.blind || s.blind {
+	if !slices.Contains(w.layouts[into], i) || o.complete[origin] || !slices.Contains(w.layouts[at.base], from) || s.mem.epoch > o.mem.epoch || o.rebuilding || s.rebuilding {
 		return
 	}
 	w.learn(from, o.mem.epoch)
-	w.mend(&o.mem, s.mem)
+	w.repairReplica(&o.mem, s.mem)
 	w.sync(i)
 	if o.sources[from] = true; len(o.sources) >= w.majority() {
 		o.complete[origin] = true
 	}
 }
 
-// move begins, commits or aborts a rebalance, if the preconditions hold.
-func (w *world) move() {
+// advanceRebalance begins, commits or aborts a rebalance, if the preconditions hold.
+func (w *world) advanceRebalance() {
 	e := len(w.epochs) - 1
 	at := w.epochs[e]
 	if at.next < 0 {
-		if l := w.IntN(len(w.layouts)); l != at.base && !w.anyBlind() {
+		if l := w.IntN(len(w.layouts)); l != at.base && !w.anyRebuilding() {
 			w.epochs = append(w.epochs, epoch{at.base, l, at.origin, e + 1})
 		}
 		return
@@ -429,6 +429,6 @@ func (w *world) move() {
 	}
 }
 
-func (w *world) anyBlind() bool {
-	return slices.ContainsFunc(w.owners, func(o *owner) bool { return o.blind })
+func (w *world) anyRebuilding() bool {
+	return slices.ContainsFunc(w.owners, func(o *owner) bool { return o.rebuilding })
 }

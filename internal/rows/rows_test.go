@@ -49,7 +49,7 @@ func compressWith(t *testing.T, wrap func(io.Writer) io.WriteCloser, s string) s
 	return b.String()
 }
 
-func wide(t *testing.T, order unicode.Endianness, mark unicode.BOMPolicy, s string) string {
+func encodeUTF16(t *testing.T, order unicode.Endianness, mark unicode.BOMPolicy, s string) string {
 	t.Helper()
 	out, err := unicode.UTF16(order, mark).NewEncoder().String(s)
 	if err != nil {
@@ -69,9 +69,9 @@ func TestEncodingsAndCompression(t *testing.T) {
 		"spaces behind commas":  "id, name\n1, Zoë\n2, \"a \"\"b\"\", c\"\n",
 		"a comma at the end":    "id,name,\n1,Zoë,\n2,\"a \"\"b\"\", c\",\n",
 		"byte order mark":       "\xef\xbb\xbf" + table,
-		"UTF-16 with a mark":    wide(t, unicode.LittleEndian, unicode.UseBOM, table),
-		"UTF-16 BE with a mark": wide(t, unicode.BigEndian, unicode.UseBOM, table),
-		"UTF-16 without a mark": wide(t, unicode.LittleEndian, unicode.IgnoreBOM, table),
+		"UTF-16 with a mark":    encodeUTF16(t, unicode.LittleEndian, unicode.UseBOM, table),
+		"UTF-16 BE with a mark": encodeUTF16(t, unicode.BigEndian, unicode.UseBOM, table),
+		"UTF-16 without a mark": encodeUTF16(t, unicode.LittleEndian, unicode.IgnoreBOM, table),
 		"semicolons":            "id;name\n1;Zoë\n2;\"a \"\"b\"\", c\"\n",
 		"a hint for Excel":      "sep=;\r\nid;name\r\n1;Zoë\r\n2;\"a \"\"b\"\", c\"\r\n",
 		"tabs":                  "id\tname\n1\tZoë\n2\t\"a \"\"b\"\", c\"\n",

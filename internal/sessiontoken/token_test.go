@@ -17,7 +17,7 @@ func version(actor causal.Actor, h causal.HLC, id byte) causal.Version {
 	return causal.Version{Dot: causal.Dot{Actor: actor, HLC: h}, RequestID: causal.RequestID{15: id}}
 }
 
-func copyOf(item int, versions ...causal.Version) ObservedState {
+func observedStateOf(item int, versions ...causal.Version) ObservedState {
 	return ObservedState{
 		Item:  causal.ItemKey{Bucket: 1, Partition: []byte("k"), Sort: fmt.Append(nil, item)},
 		State: causal.State{Versions: versions},
@@ -28,7 +28,7 @@ func copyOf(item int, versions ...causal.Version) ObservedState {
 func tokenWith(first, last int, onMajority bool) *Token {
 	token := &Token{clusterIDHash: 1}
 	for i := first; i <= last; i++ {
-		c := copyOf(i, version(1, causal.HLC(i), 1))
+		c := observedStateOf(i, version(1, causal.HLC(i), 1))
 		c.OnMajority = onMajority
 		token.RecordRead(c, 0)
 	}
@@ -70,7 +70,7 @@ func TestAcceptsMatchesMerge(t *testing.T) {
 }
 
 func TestPurgedDelete(t *testing.T) {
-	token, purged, stale := tokenWith(5, 5, false), copyOf(5), copyOf(5, version(1, 5, 1))
+	token, purged, stale := tokenWith(5, 5, false), observedStateOf(5), observedStateOf(5, version(1, 5, 1))
 	purged.State.Floor, purged.State.PurgeLevel = 20, 10
 	if !token.Accepts(purged) {
 		t.Fatal("the token rejects a replica whose low watermark has passed its entry")
@@ -85,7 +85,7 @@ func TestEvictedRequestID(t *testing.T) {
 	for _, onMajority := range []bool{false, true} {
 		for _, fromMajority := range []bool{false, true} {
 			token := tokenWith(5, 5, onMajority)
-			later, earlier := copyOf(5, version(2, 9, 2)), copyOf(5, version(2, 4, 2))
+			later, earlier := observedStateOf(5, version(2, 9, 2)), observedStateOf(5, version(2, 4, 2))
 			later.FromMajority, earlier.FromMajority = fromMajority, fromMajority
 			if token.Accepts(later) {
 				t.Error("the token accepts a concurrent version that has evicted nothing")
@@ -108,7 +108,7 @@ func TestExpirationAdvancesClock(t *testing.T) {
 	v.ExpiresAt = 50
 	for asOf, want := range map[causal.HLC]causal.HLC{49: 5, 60: 50} {
 		var token Token
-		if token.RecordRead(copyOf(1, v), asOf); token.Latest() != want {
+		if token.RecordRead(observedStateOf(1, v), asOf); token.Latest() != want {
 			t.Errorf("Latest() = %d after a read at %d, want %d", token.Latest(), asOf, want)
 		}
 	}
@@ -128,11 +128,11 @@ func TestCapacity(t *testing.T) {
 	if n := len(token.String()); token.horizon != 100-Capacity || n != 3533 {
 		t.Errorf("a full token has horizon %d and %d bytes", token.horizon, n)
 	}
-	if token.Accepts(copyOf(1)) {
+	if token.Accepts(observedStateOf(1)) {
 		t.Error("the token accepts a replica that lacks an evicted version")
 	}
-	token, other := tokenWith(1, Capacity, false), copyOf(0).Item
-	if token.CanList(other, 1) || !token.CanList(copyOf(1).Item, 1) {
+	token, other := tokenWith(1, Capacity, false), observedStateOf(0).Item
+	if token.CanList(other, 1) || !token.CanList(observedStateOf(1).Item, 1) {
 		t.Error("a token without evictable entries must have capacity only for its own items")
 	}
 	if token.ApplyWatermarks(fixedWatermark(3)); !token.CanList(other, 3) || token.CanList(other, 4) {
@@ -144,7 +144,7 @@ func TestParallelCalls(t *testing.T) {
 	sent := *tokenWith(1, 2, false)
 	current, want := sent, sent
 	for item := 1; item <= 3; item++ {
-		received, c := sent, copyOf(item, version(1, 9, 2))
+		received, c := sent, observedStateOf(item, version(1, 9, 2))
 		c.Policy = causal.LastWriteWins
 		received.RecordRead(c, 0)
 		want.RecordRead(c, 0)

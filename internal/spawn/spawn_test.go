@@ -41,19 +41,19 @@ func parent() error {
 	return child.Wait()
 }
 
-const patience = time.Minute
+const testTimeout = time.Minute
 
-func within(t *testing.T, what string, cond func() bool) {
+func eventually(t *testing.T, what string, cond func() bool) {
 	t.Helper()
 	for start := time.Now(); !cond(); time.Sleep(10 * time.Millisecond) {
-		if time.Since(start) > patience {
-			t.Fatalf("after %v still not: %s", patience, what)
+		if time.Since(start) > testTimeout {
+			t.Fatalf("after %v still not: %s", testTimeout, what)
 		}
 	}
 }
 
-// gone reports whether a process has exited, whether or not it has been reaped.
-func gone(pid int) bool {
+// hasExited reports whether a process has exited, whether or not it has been reaped.
+func hasExited(pid int) bool {
 	if errors.Is(syscall.Kill(pid, 0), syscall.ESRCH) {
 		return true
 	}
@@ -81,7 +81,7 @@ func TestDiesWithItsParent(t *testing.T) {
 	}
 	line, readErr := bufio.NewReader(out).ReadString('\n')
 	child, err := strconv.Atoi(strings.TrimSpace(line))
-	if err == nil && gone(child) {
+	if err == nil && hasExited(child) {
 		t.Errorf("process %d has gone before its parent", child)
 	}
 	if err := cmd.Process.Kill(); err != nil {
@@ -91,7 +91,7 @@ func TestDiesWithItsParent(t *testing.T) {
 	if err != nil {
 		t.Fatalf("the parent said %q: %v, %v", line, err, readErr)
 	}
-	within(t, "the child has gone", func() bool { return gone(child) })
+	eventually(t, "the child has gone", func() bool { return hasExited(child) })
 }
 
 // StartInProcessGroup gives the child its own process group, so that the terminal's signals to this
@@ -133,8 +133,8 @@ func TestProcess(t *testing.T) {
 			t.Fatal(err)
 		}
 		t.Cleanup(p.Kill)
-		within(t, "it has written", func() bool { return strings.Count(p.ReadLog(), "here\n") == run })
-		if err := p.Start(); err == nil || !p.Running() || gone(p.PID()) {
+		eventually(t, "it has written", func() bool { return strings.Count(p.ReadLog(), "here\n") == run })
+		if err := p.Start(); err == nil || !p.Running() || hasExited(p.PID()) {
 			t.Errorf("started twice: %v", err)
 		}
 		if _, err := p.Wait(time.Millisecond); err == nil {
@@ -143,7 +143,7 @@ func TestProcess(t *testing.T) {
 		if err := p.Signal(syscall.SIGTERM); err != nil {
 			t.Error(err)
 		}
-		if code, err := p.Wait(patience); code != -1 || err != nil || p.Running() {
+		if code, err := p.Wait(testTimeout); code != -1 || err != nil || p.Running() {
 			t.Errorf("exit code %d, %v", code, err)
 		}
 		<-p.Exited()
@@ -155,7 +155,7 @@ func TestProcess(t *testing.T) {
 	if err := p.Start(); err != nil {
 		t.Fatal(err)
 	}
-	if code, err := p.Wait(patience); code != 3 || err != nil {
+	if code, err := p.Wait(testTimeout); code != 3 || err != nil {
 		t.Errorf("exit code %d, %v", code, err)
 	}
 }
@@ -181,8 +181,8 @@ func TestServerEnviron(t *testing.T) {
 	}
 }
 
-// shells makes a cluster whose servers are a shell script.
-func shells(t *testing.T, nodes int, script string) *Cluster {
+// newScriptCluster makes a cluster whose servers are a shell script.
+func newScriptCluster(t *testing.T, nodes int, script string) *Cluster {
 	t.Helper()
 	dir := t.TempDir()
 	binary := filepath.Join(dir, "server")
@@ -202,8 +202,8 @@ func shells(t *testing.T, nodes int, script string) *Cluster {
 }
 
 func TestStopAll(t *testing.T) {
-	c := shells(t, 3, "trap 'exit 0' TERM; case $* in *--name*n2*) trap 'exit 4' TERM;; esac; echo ready; while :; do sleep 0.01; done")
-	if err := StopAll(c.Servers, patience); err != nil {
+	c := newScriptCluster(t, 3, "trap 'exit 0' TERM; case $* in *--name*n2*) trap 'exit 4' TERM;; esac; echo ready; while :; do sleep 0.01; done")
+	if err := StopAll(c.Servers, testTimeout); err != nil {
 		t.Errorf("none was started: %v", err)
 	}
 	for _, s := range c.Servers {
@@ -211,18 +211,18 @@ func TestStopAll(t *testing.T) {
 		if err := s.Start(); err != nil {
 			t.Fatal(err)
 		}
-		within(t, "it is ready", func() bool { return s.ReadLog() == "ready\n" })
+		eventually(t, "it is ready", func() bool { return s.ReadLog() == "ready\n" })
 	}
 	c.Servers[2].Kill()
-	err := fmt.Sprint(StopAll(c.Servers, patience))
+	err := fmt.Sprint(StopAll(c.Servers, testTimeout))
 	if strings.Contains(err, "n1") || !strings.Contains(err, "n2 exited with code 4") || !strings.Contains(err, "n3 exited with code -1") {
 		t.Error(err)
 	}
 }
 
 // A server that exits on its own triggers OnUnexpectedExit.
-func TestLost(t *testing.T) {
-	c := shells(t, 2, "exit 3")
+func TestUnexpectedExit(t *testing.T) {
+	c := newScriptCluster(t, 2, "exit 3")
 	lost := make(chan int, 2)
 	for _, s := range c.Servers {
 		s.OnUnexpectedExit = func(how *os.ProcessState) { lost <- how.ExitCode() }

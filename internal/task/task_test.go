@@ -30,8 +30,8 @@ func start(t *testing.T, r *Registry, run func(context.Context, *Progress) error
 	return got
 }
 
-// ended waits for the end of a task.
-func ended(t *testing.T, r *Registry, id string) Task {
+// waitUntilFinished waits for the end of a task.
+func waitUntilFinished(t *testing.T, r *Registry, id string) Task {
 	t.Helper()
 	for known := uint64(0); ; {
 		got, err := r.Wait(t.Context(), id, known)
@@ -86,14 +86,14 @@ func TestLifecycle(t *testing.T) {
 			t.Errorf("in between: %+v", after)
 		}
 		step <- struct{}{}
-		last := ended(t, r, first.ID)
+		last := waitUntilFinished(t, r, first.ID)
 		if last.State != Failed || last.Error != "1 of 2 failed" || last.Ended.Sub(began) != time.Minute || last.Parts[1].Error != "away" {
 			t.Errorf("at the end: %+v", last)
 		}
 		if len(after.Parts) != 1 || after.State != Running {
 			t.Error("a copy changed with the task")
 		}
-		if got := ended(t, r, start(t, r, func(context.Context, *Progress) error { return nil }).ID); got.State != Done || got.Error != "" {
+		if got := waitUntilFinished(t, r, start(t, r, func(context.Context, *Progress) error { return nil }).ID); got.State != Done || got.Error != "" {
 			t.Errorf("nothing failed: %+v", got)
 		}
 	})
@@ -135,14 +135,14 @@ func TestCancel(t *testing.T) {
 	if _, err := r.Cancel(one.ID); err != nil {
 		t.Fatal(err)
 	}
-	if got := ended(t, r, one.ID); got.State != Cancelled || got.Error != "" {
+	if got := waitUntilFinished(t, r, one.ID); got.State != Cancelled || got.Error != "" {
 		t.Errorf("after cancel: %+v", got)
 	}
 	if got, _ := r.Get(two.ID); got.State != Running {
 		t.Errorf("the other: %+v", got)
 	}
 	// Canceling a finished task leaves it in state Done.
-	done := ended(t, r, start(t, r, func(context.Context, *Progress) error { return nil }).ID)
+	done := waitUntilFinished(t, r, start(t, r, func(context.Context, *Progress) error { return nil }).ID)
 	if got, err := r.Cancel(done.ID); err != nil || got.State != Done {
 		t.Errorf("cancel after the end: %+v, %v", got, err)
 	}
@@ -162,7 +162,7 @@ func TestBounds(t *testing.T) {
 	old := start(t, r, untilCancelled)
 	var ids []string
 	for range maxFinishedTasks + 5 {
-		got := ended(t, r, start(t, r, func(_ context.Context, p *Progress) error {
+		got := waitUntilFinished(t, r, start(t, r, func(_ context.Context, p *Progress) error {
 			p.AddPart(PartResult{Nodes: []string{"n2"}})
 			return nil
 		}).ID)
@@ -177,7 +177,7 @@ func TestBounds(t *testing.T) {
 	if !slices.Equal(listed, want) {
 		t.Errorf("listed %v, want %v", listed, want)
 	}
-	large := ended(t, r, start(t, r, func(_ context.Context, p *Progress) error {
+	large := waitUntilFinished(t, r, start(t, r, func(_ context.Context, p *Progress) error {
 		for range maxParts + 3 {
 			p.AddPart(PartResult{})
 		}
@@ -198,7 +198,7 @@ func TestIDs(t *testing.T) {
 	defer r.Close()
 	seen := map[string]bool{}
 	for range 5 {
-		id := ended(t, r, start(t, r, func(context.Context, *Progress) error { return nil }).ID).ID
+		id := waitUntilFinished(t, r, start(t, r, func(context.Context, *Progress) error { return nil }).ID).ID
 		if seen[id] || !strings.HasPrefix(id, "n1:") {
 			t.Errorf("id %s", id)
 		}

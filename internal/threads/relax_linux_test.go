@@ -10,7 +10,7 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-func TestRelax(t *testing.T) {
+func TestRaiseTimerSlack(t *testing.T) {
 	defer runtime.GOMAXPROCS(runtime.GOMAXPROCS(0))
 	runtime.LockOSThread() // read the slack on a different thread from the one that sets it
 	defer runtime.UnlockOSThread()

@@ -15,10 +15,10 @@ import (
 	"github.com/starling-db/starling/storage"
 )
 
-// BenchmarkPull streams 100,000 items of 1 KiB in 64 ranges to an empty store with production
+// BenchmarkStreamRanges streams 100,000 items of 1 KiB in 64 ranges to an empty store with production
 // settings. Each range is read from two of three identical sources. The byte count covers only the
 // items, and gRPC overhead is not included.
-func BenchmarkPull(b *testing.B) {
+func BenchmarkStreamRanges(b *testing.B) {
 	r := newRig(b)
 	const ranges, items = 64, 100_000
 	value := make([]byte, 1<<10)
@@ -56,7 +56,7 @@ func BenchmarkPull(b *testing.B) {
 		p := New(o)
 		var works []Task
 		for i := range uint64(ranges) {
-			w := r.work
+			w := r.streamTask
 			w.First = i << 58
 			w.Last = w.First | (1<<58 - 1)
 			works = append(works, w)

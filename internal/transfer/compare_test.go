@@ -12,8 +12,8 @@ import (
 	"github.com/starling-db/starling/storage"
 )
 
-// moveOfLeaves returns a transfer that covers the Merkle leaves first through last, inclusive.
-func moveOfLeaves(first, last int) storage.Transfer {
+// transferForLeaves returns a transfer that covers the Merkle leaves first through last, inclusive.
+func transferForLeaves(first, last int) storage.Transfer {
 	const shift = 64 - storage.LeafBits
 	return storage.Transfer{First: uint64(first) << shift, Last: uint64(last)<<shift | (1<<shift - 1), Group: 3}
 }
@@ -21,7 +21,7 @@ func moveOfLeaves(first, last int) storage.Transfer {
 // A range splits into at most maxHashes leaf-aligned subranges that cover it without gaps.
 func TestSplit(t *testing.T) {
 	for _, leaves := range [][2]int{{0, storage.LeafCount - 1}, {256, 511}, {8, 11}, {5, 5}, {100, 1100}, {storage.LeafCount - 4, storage.LeafCount - 1}} {
-		m := moveOfLeaves(leaves[0], leaves[1])
+		m := transferForLeaves(leaves[0], leaves[1])
 		next := m.First
 		parts := splitRange(m)
 		for _, part := range parts {
@@ -38,9 +38,9 @@ func TestSplit(t *testing.T) {
 
 // The subranges to stream are sorted, bounded in number and cover every hash mismatch. None begins
 // or ends with a part whose hashes match.
-func TestDiffering(t *testing.T) {
+func TestDifferingSubranges(t *testing.T) {
 	r := rand.New(rand.NewPCG(1, 2))
-	for _, m := range []storage.Transfer{moveOfLeaves(256, 511), moveOfLeaves(0, storage.LeafCount-1), moveOfLeaves(4, 7), moveOfLeaves(9, 9)} {
+	for _, m := range []storage.Transfer{transferForLeaves(256, 511), transferForLeaves(0, storage.LeafCount-1), transferForLeaves(4, 7), transferForLeaves(9, 9)} {
 		all := splitRange(m)
 		for range 200 {
 			own, theirs := make([]merkle.Hash, len(all)), make([]merkle.Hash, len(all))
@@ -87,44 +87,44 @@ func TestMatchingSubrangesAreSkipped(t *testing.T) {
 		}
 		return pages
 	}
-	bubble(t, func(t *testing.T, r *rig) {
+	runWithRig(t, func(t *testing.T, r *rig) {
 		for i := range 50 {
 			r.put(string(rune('a'+i)), 10, 1, 2, 3)
 		}
 		r.setWatermarks(r.sources[id(2)], 600, 0)
-		if r.streamToEnd(); items(r.asked) != 1 || len(r.asked) != 2 || !r.asked[1].Compare {
-			t.Errorf("a new owner asked %+v", r.asked)
+		if r.streamToEnd(); items(r.requests) != 1 || len(r.requests) != 2 || !r.requests[1].Compare {
+			t.Errorf("a new owner asked %+v", r.requests)
 		}
 		if c := r.store.WatermarksFor(3, 0); c.LowWatermark != 600 {
 			t.Errorf("it claims %+v: that a source is like it counts as if it were read", c)
 		}
 		r.requireItemsFrom(1, 2, 3)
-		r.work.OriginEpoch, r.work.SelfIsSource, r.work.Sources, r.asked = 6, true, []ring.NodeID{id(3)}, nil
-		if r.streamToEnd(); len(r.asked) != 1 || !r.asked[0].Compare {
-			t.Errorf("an owner that stays asked %+v", r.asked)
+		r.streamTask.OriginEpoch, r.streamTask.SelfIsSource, r.streamTask.Sources, r.requests = 6, true, []ring.NodeID{id(3)}, nil
+		if r.streamToEnd(); len(r.requests) != 1 || !r.requests[0].Compare {
+			t.Errorf("an owner that stays asked %+v", r.requests)
 		}
-		r.work.OriginEpoch, r.asked = 7, nil
+		r.streamTask.OriginEpoch, r.requests = 7, nil
 		r.put("one more", 10, 3)
-		if r.streamToEnd(); items(r.asked) != 1 || r.isFullRange(r.asked[1]) || len(r.asked[1].Have) > 5 {
-			t.Errorf("for one item it asked %+v", r.asked)
+		if r.streamToEnd(); items(r.requests) != 1 || r.isFullRange(r.requests[1]) || len(r.requests[1].Have) > 5 {
+			t.Errorf("for one item it asked %+v", r.requests)
 		}
 		r.requireItemsFrom(3)
 		r.crash()
-		r.work.OriginEpoch, r.asked = 8, nil
-		if r.streamToEnd(); items(r.asked) != 1 || len(r.asked) != 1 || !r.isFullRange(r.asked[0]) {
-			t.Errorf("after a crash it asked %+v", r.asked)
+		r.streamTask.OriginEpoch, r.requests = 8, nil
+		if r.streamToEnd(); items(r.requests) != 1 || len(r.requests) != 1 || !r.isFullRange(r.requests[0]) {
+			t.Errorf("after a crash it asked %+v", r.requests)
 		}
 		verifyTrees(t, r.store)
 		// Simulate a source whose hashes are unverified after a crash.
-		r.meddle = func(_ ring.NodeID, p *pb.PullRangeReply, _ *error) { p.Sums = nil }
-		r.work.OriginEpoch, r.asked = 9, nil
-		if r.streamToEnd(); items(r.asked) != 1 || !r.isFullRange(r.asked[1]) {
-			t.Errorf("of a source that is not sure of its sums it asked %+v", r.asked)
+		r.interceptReply = func(_ ring.NodeID, p *pb.PullRangeReply, _ *error) { p.Sums = nil }
+		r.streamTask.OriginEpoch, r.requests = 9, nil
+		if r.streamToEnd(); items(r.requests) != 1 || !r.isFullRange(r.requests[1]) {
+			t.Errorf("of a source that is not sure of its sums it asked %+v", r.requests)
 		}
 	})
 }
 
-func TestCompareAsksForAWholeRange(t *testing.T) {
+func TestCompareRequestRejectsItemHashes(t *testing.T) {
 	ask := &pb.PullRange{LastToken: math.MaxUint64, N: 3, Compare: true, Have: []uint64{1}}
 	if _, err := ParseRange(ask); err == nil {
 		t.Error("sums were asked for by somebody who says what it has")

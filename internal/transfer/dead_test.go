@@ -24,7 +24,7 @@ func TestMarkOptional(t *testing.T) {
 		{"two of all", []ring.Quorums{{N: 3, R: 3, W: ring.All}}, []ring.NodeID{id(1), id(2)}, true},
 		{"another bucket has W=1", []ring.Quorums{{N: 3, R: 2, W: 2}, {N: 3, R: 3, W: 1}}, []ring.NodeID{id(1)}, false},
 	} {
-		works := Plan(joint, id(4), c.quorums, nil, nobody, 0)
+		works := Plan(joint, id(4), c.quorums, nil, noNodeLost, 0)
 		MarkOptionalSources(works, joint, c.quorums, func(n ring.NodeID) bool { return slices.Contains(c.dead, n) })
 		var want []ring.NodeID
 		if c.optional {
@@ -41,11 +41,11 @@ func TestMarkOptional(t *testing.T) {
 // if and only if it is up.
 func TestOptionalSource(t *testing.T) {
 	for _, down := range []bool{false, true} {
-		bubble(t, func(t *testing.T, r *rig) {
+		runWithRig(t, func(t *testing.T, r *rig) {
 			r.put("a", 10, 1)
 			r.put("b", 10, 2)
 			r.put("c", 10, 3)
-			r.work.NumRequiredSources, r.work.OptionalSources, r.down[id(3)] = 3, []ring.NodeID{id(3)}, down
+			r.streamTask.NumRequiredSources, r.streamTask.OptionalSources, r.down[id(3)] = 3, []ring.NodeID{id(3)}, down
 			r.streamToEnd()
 			if !r.isVisible("a") || !r.isVisible("b") || r.isVisible("c") == down {
 				t.Errorf("down %v: a %v, b %v, c %v", down, r.isVisible("a"), r.isVisible("b"), r.isVisible("c"))

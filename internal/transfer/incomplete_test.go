@@ -12,7 +12,7 @@ import (
 // yet streamed.
 func TestIncomplete(t *testing.T) {
 	_, joint, committed, members := jointEpoch(t)
-	again, err := committed.Begin(nextAfter(t, committed, members))
+	again, err := committed.Begin(planNextLayout(t, committed, members))
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -47,8 +47,8 @@ func TestIncomplete(t *testing.T) {
 	}
 }
 
-// nextAfter plans a layout of the first five members.
-func nextAfter(t *testing.T, e *ring.Epoch, members []ring.Member) *ring.Layout {
+// planNextLayout plans a layout of the first five members.
+func planNextLayout(t *testing.T, e *ring.Epoch, members []ring.Member) *ring.Layout {
 	t.Helper()
 	l, err := ring.Plan(ring.PlanInput{Members: members[:5], Partitions: 16, Replicas: 3, Version: 3, Previous: e.Base})
 	if err != nil {
@@ -87,7 +87,7 @@ func TestCountMissing(t *testing.T) {
 	joining := epoch(ring.Genesis(first).Begin(layout(t, 2, 4, first, 2, 3, 4)))
 	joined := epoch(joining.Commit())
 	splitting := epoch(joined.Begin(must[*ring.Layout](t)(ring.Split(joined.Base, 8, 3))))
-	streamed := done(Plan(joined, id(4), majority, nil, nobody, 0))
+	streamed := completionMarkers(Plan(joined, id(4), majority, nil, noNodeLost, 0))
 	// Each of four nodes owns three of the four partitions, and gains the last one when node 1 leaves.
 	// After the commit, it must have streamed all three partitions whose owners changed.
 	four := layout(t, 1, 4, nil, 1, 2, 3, 4)

@@ -39,12 +39,12 @@ func must[T any](t testing.TB) func(T, error) T {
 	}
 }
 
-var nobody = func(ring.NodeID) bool { return false }
+var noNodeLost = func(ring.NodeID) bool { return false }
 
 var majority = []ring.Quorums{{N: 3, R: 2, W: 2}}
 
-// done returns a completion marker for each task.
-func done(works []Task) (marks []storage.CompletedTransfer) {
+// completionMarkers returns a completion marker for each task.
+func completionMarkers(works []Task) (marks []storage.CompletedTransfer) {
 	for _, w := range works {
 		marks = append(marks, storage.CompletedTransfer{Transfer: w.Transfer, NumSources: w.NumRequiredSources})
 	}
@@ -59,8 +59,8 @@ func TestPlan(t *testing.T) {
 	after := must[*ring.Epoch](t)(joint.Commit())
 	aborted := must[*ring.Epoch](t)(joint.Abort())
 	again := must[*ring.Epoch](t)(aborted.Begin(layout(t, 2, 4, v, 2, 3, 4)))
-	newcomer := Plan(joint, id(4), majority, nil, nobody, 0)
-	stays := Plan(joint, id(2), majority, nil, nobody, 0)
+	newcomer := Plan(joint, id(4), majority, nil, noNodeLost, 0)
+	stays := Plan(joint, id(2), majority, nil, noNodeLost, 0)
 	for name, c := range map[string]struct {
 		e        *ring.Epoch
 		self     int
@@ -80,17 +80,17 @@ func TestPlan(t *testing.T) {
 		"weak writes":             {joint, 4, []ring.Quorums{{N: 3, R: 3, W: 1}}, nil, 4, 3, false, 3, ReplicaIncoming},
 		"the most demanding":      {joint, 4, []ring.Quorums{{N: 3, R: 2, W: 2}, {N: 3, R: 3, W: 1}}, nil, 4, 3, false, 3, ReplicaIncoming},
 		"strong writes":           {joint, 4, []ring.Quorums{{N: 3, R: 1, W: 3}}, nil, 4, 1, false, 3, ReplicaIncoming},
-		"complete":                {joint, 4, majority, done(newcomer), 0, 0, false, 0, 0},
-		"complete by too few":     {joint, 4, []ring.Quorums{{N: 3, R: 3, W: 1}}, done(newcomer), 4, 3, false, 3, ReplicaIncoming},
-		"complete, in part":       {joint, 4, majority, done(newcomer)[:3], 1, 2, false, 3, ReplicaIncoming},
+		"complete":                {joint, 4, majority, completionMarkers(newcomer), 0, 0, false, 0, 0},
+		"complete by too few":     {joint, 4, []ring.Quorums{{N: 3, R: 3, W: 1}}, completionMarkers(newcomer), 4, 3, false, 3, ReplicaIncoming},
+		"complete, in part":       {joint, 4, majority, completionMarkers(newcomer)[:3], 1, 2, false, 3, ReplicaIncoming},
 		"after the commit":        {after, 4, majority, nil, 4, 2, true, 2, ReplicaIncoming},
-		"complete, and committed": {after, 4, majority, done(newcomer), 0, 0, false, 0, 0},
+		"complete, and committed": {after, 4, majority, completionMarkers(newcomer), 0, 0, false, 0, 0},
 		"given up":                {aborted, 4, majority, nil, 0, 0, false, 0, 0},
-		"tried again":             {again, 4, majority, done(newcomer), 4, 2, false, 3, ReplicaIncoming},
-		"tried again, who stays":  {again, 2, majority, done(stays), 4, 2, true, 2, ReplicaComplete},
+		"tried again":             {again, 4, majority, completionMarkers(newcomer), 4, 2, false, 3, ReplicaIncoming},
+		"tried again, who stays":  {again, 2, majority, completionMarkers(stays), 4, 2, true, 2, ReplicaComplete},
 		"another N moves alike":   {joint, 4, []ring.Quorums{{N: 3, R: 2, W: 2}, {N: 7, R: 4, W: 4}}, nil, 8, 0, false, 3, ReplicaIncoming},
 	} {
-		works := Plan(c.e, id(c.self), c.quorums, c.complete, nobody, 3)
+		works := Plan(c.e, id(c.self), c.quorums, c.complete, noNodeLost, 3)
 		if len(works) != c.works {
 			t.Errorf("%s: %d works, want %d", name, len(works), c.works)
 		}
@@ -104,7 +104,7 @@ func TestPlan(t *testing.T) {
 	}
 	second := make(map[ring.NodeID]bool)
 	for turn := range uint64(4) {
-		works := Plan(joint, id(4), majority, nil, nobody, turn)
+		works := Plan(joint, id(4), majority, nil, noNodeLost, turn)
 		if turn > 0 && works[0].Transfer == newcomer[0].Transfer {
 			t.Error("all begin with the same range")
 		}
@@ -156,7 +156,7 @@ func TestMarkersAcrossSplits(t *testing.T) {
 
 // A node drops a range that no layout assigns to it once all owners have reported complete
 // replicas. It never drops a range that it owns.
-func TestDropsAndFacts(t *testing.T) {
+func TestDroppableRangesAndTracker(t *testing.T) {
 	v := layout(t, 1, 4, nil, 1, 2, 3)
 	joint := must[*ring.Epoch](t)(ring.Genesis(v).Begin(layout(t, 2, 4, v, 2, 3, 4)))
 	after := must[*ring.Epoch](t)(joint.Commit())
@@ -207,7 +207,7 @@ func TestDropsAndFacts(t *testing.T) {
 	}
 }
 
-func TestPick(t *testing.T) {
+func TestPickNextRead(t *testing.T) {
 	now := time.Unix(1000, 0)
 	at := func(s int) time.Time { return now.Add(time.Duration(s) * time.Second) }
 	fresh := func(change func(*job)) *job {

@@ -35,8 +35,8 @@ func (r *rig) isVisible(partition string) bool {
 
 // An item read from one source is deleted and purged everywhere before the next source is read. The
 // item must be removed locally, and a delayed message must not resurrect it.
-func TestPurgeDuringPull(t *testing.T) {
-	bubble(t, func(t *testing.T, r *rig) {
+func TestPurgeDuringStreaming(t *testing.T) {
+	runWithRig(t, func(t *testing.T, r *rig) {
 		r.fill()
 		old := r.put("deleted", 10, 1, 2, 3)
 		r.put("kept", 10, 1, 2, 3)
@@ -72,12 +72,12 @@ func TestPurgeDuringPull(t *testing.T) {
 // read. The range still completes, and purged items do not reappear.
 func TestPurgingSourceLost(t *testing.T) {
 	for left := range 2 {
-		bubble(t, func(t *testing.T, r *rig) {
+		runWithRig(t, func(t *testing.T, r *rig) {
 			old := r.put("deleted", 10, 1, 2, 3)
 			r.purgeItem("deleted", 3)
 			level := r.hlc
 			r.setWatermarks(r.store, 0, level)
-			r.work.Sources = r.work.Sources[:left]
+			r.streamTask.Sources = r.streamTask.Sources[:left]
 			r.streamToEnd()
 			if c := r.store.WatermarksFor(3, 0); c.LowWatermark < level {
 				t.Errorf("with %d sources left it claims %+v", left, c)
@@ -92,22 +92,22 @@ func TestPurgingSourceLost(t *testing.T) {
 // Items from sources below the GC threshold are discarded, so a source that has reached the
 // threshold must also be read.
 func TestRequiresSourceAtGCThreshold(t *testing.T) {
-	bubble(t, func(t *testing.T, r *rig) {
+	runWithRig(t, func(t *testing.T, r *rig) {
 		r.fill()
 		r.setWatermarks(r.sources[id(3)], r.hlc, r.hlc)
-		r.work.Sources = []ring.NodeID{id(3), id(1), id(2)}
-		r.meddle = func(from ring.NodeID, _ *pb.PullRangeReply, err *error) {
-			if from == id(3) && len(r.asked) > 1 {
+		r.streamTask.Sources = []ring.NodeID{id(3), id(1), id(2)}
+		r.interceptReply = func(from ring.NodeID, _ *pb.PullRangeReply, err *error) {
+			if from == id(3) && len(r.requests) > 1 {
 				r.down[id(3)] = true
 				*err = errors.New("connection lost")
 			}
 		}
 		r.requireStuck(nil)
-		r.meddle, r.down[id(3)] = nil, false
+		r.interceptReply, r.down[id(3)] = nil, false
 		r.streamToEnd()
 		r.requireItemsFrom(3)
 	})
-	bubble(t, func(t *testing.T, r *rig) { // if no source has reached it, retry until one does
+	runWithRig(t, func(t *testing.T, r *rig) { // if no source has reached it, retry until one does
 		r.fill()
 		r.setWatermarks(r.store, 0, r.hlc)
 		r.requireStuck(errSourcesBehind)
@@ -120,7 +120,7 @@ func TestRequiresSourceAtGCThreshold(t *testing.T) {
 // Resetting the local GC threshold restarts the range, because items merged in the meantime may
 // have been deleted.
 func TestGCThresholdReset(t *testing.T) {
-	bubble(t, func(t *testing.T, r *rig) {
+	runWithRig(t, func(t *testing.T, r *rig) {
 		r.fill()
 		early := "deleted" // must fall in a subrange that is streamed before the reset
 		for itemOf(bucket, early).Token > 1<<60 {
@@ -130,8 +130,8 @@ func TestGCThresholdReset(t *testing.T) {
 		for i := 1; i <= 3; i++ {
 			r.setWatermarks(r.sources[id(i)], r.hlc+1, r.hlc)
 		}
-		r.meddle = func(ring.NodeID, *pb.PullRangeReply, *error) {
-			if len(r.asked) == 8 { // while reading the second source
+		r.interceptReply = func(ring.NodeID, *pb.PullRangeReply, *error) {
+			if len(r.requests) == 8 { // while reading the second source
 				r.setWatermarks(r.store, 0, 0)
 				r.merge(r.store, early, old)
 			}
@@ -146,16 +146,16 @@ func TestGCThresholdReset(t *testing.T) {
 // A complete replica whose low watermark is below a source's GC threshold has lost data. The range
 // cannot complete until the replica is rebuilt.
 func TestCompleteReplicaFoundStale(t *testing.T) {
-	bubble(t, func(t *testing.T, r *rig) {
+	runWithRig(t, func(t *testing.T, r *rig) {
 		r.put("a", 10, 1, 2, 3)
-		r.work.State, r.work.SelfIsSource = ReplicaComplete, true
+		r.streamTask.State, r.streamTask.SelfIsSource = ReplicaComplete, true
 		r.setWatermarks(r.store, 3, 0)
 		for i := 1; i <= 3; i++ {
 			r.setWatermarks(r.sources[id(i)], r.hlc+1, r.hlc)
 		}
 		r.requireStuck(ErrRebuilding)
-		if len(r.heard) != 1 || !r.store.WatermarksFor(3, 0).Rebuilding {
-			t.Errorf("heard %v", r.heard)
+		if len(r.seenGCThresholds) != 1 || !r.store.WatermarksFor(3, 0).Rebuilding {
+			t.Errorf("heard %v", r.seenGCThresholds)
 		}
 		r.setWatermarks(r.store, r.hlc, 0)
 		r.streamToEnd()
@@ -168,17 +168,17 @@ func TestCompleteReplicaFoundStale(t *testing.T) {
 // A source whose low watermark regresses mid-stream has had a disk rollback, so streaming must not
 // resume from its cursor.
 func TestSourceDiskRollback(t *testing.T) {
-	bubble(t, func(t *testing.T, r *rig) {
+	runWithRig(t, func(t *testing.T, r *rig) {
 		r.fill()
 		r.setWatermarks(r.sources[id(1)], 50, 0)
-		r.meddle = func(from ring.NodeID, p *pb.PullRangeReply, _ *error) {
-			if from == id(1) && len(r.asked) == 3 {
+		r.interceptReply = func(from ring.NodeID, p *pb.PullRangeReply, _ *error) {
+			if from == id(1) && len(r.requests) == 3 {
 				p.Floor = 49
 			}
 		}
 		r.streamToEnd()
-		if r.asked[3].After != nil {
-			t.Errorf("it was gone on with: %+v", r.asked[3])
+		if r.requests[3].After != nil {
+			t.Errorf("it was gone on with: %+v", r.requests[3])
 		}
 	})
 }
@@ -186,7 +186,7 @@ func TestSourceDiskRollback(t *testing.T) {
 // The streaming rate stays within 10% of the limit, regardless of page size.
 func TestThrottle(t *testing.T) {
 	for _, size := range []int{100, 2 << 10, 300 << 10} {
-		bubble(t, func(t *testing.T, r *rig) {
+		runWithRig(t, func(t *testing.T, r *rig) {
 			r.fillWith(max(2<<20/size, 12), size)
 			const most = 100 << 10
 			r.o.Budget = budget.New(budget.Settings{StreamRate: most, Now: time.Now})

@@ -27,21 +27,21 @@ const bucket = 7
 // rig is a test fixture: a new owner of the only partition, and the real stores that it streams
 // from.
 type rig struct {
-	t       testing.TB
-	fs      *vfs.MemFS
-	store   *storage.Store
-	sources map[ring.NodeID]*storage.Store
-	o       Options
-	work    Task
-	hlc     causal.HLC
-	asked   []*pb.PullRange
-	of      []ring.NodeID // the source of each request
-	// meddle, if set, can modify each reply before the streamer sees it.
-	meddle func(id ring.NodeID, page *pb.PullRangeReply, err *error)
-	down   map[ring.NodeID]bool
-	heard  []causal.HLC
-	// saveBytes is copied to Streamer.checkpointBytes.
-	saveBytes int64
+	t              testing.TB
+	fs             *vfs.MemFS
+	store          *storage.Store
+	sources        map[ring.NodeID]*storage.Store
+	o              Options
+	streamTask     Task
+	hlc            causal.HLC
+	requests       []*pb.PullRange
+	requestSources []ring.NodeID // the source of each request
+	// interceptReply, if set, can modify each reply before the streamer sees it.
+	interceptReply   func(id ring.NodeID, page *pb.PullRangeReply, err *error)
+	down             map[ring.NodeID]bool
+	seenGCThresholds []causal.HLC
+	// checkpointThreshold is copied to Streamer.checkpointBytes.
+	checkpointThreshold int64
 }
 
 // simulateClients simulates client load on this node until the test ends.
@@ -85,14 +85,14 @@ func verifyTrees(t testing.TB, s *storage.Store) *storage.Store {
 // newRig returns a fixture with sources 1 to 3, two of which are required.
 func newRig(t testing.TB) *rig {
 	r := &rig{
-		t: t, fs: vfs.NewCrashableMem(), sources: map[ring.NodeID]*storage.Store{}, hlc: causal.NewHLC(1_000, 0), down: map[ring.NodeID]bool{}, saveBytes: 1,
+		t: t, fs: vfs.NewCrashableMem(), sources: map[ring.NodeID]*storage.Store{}, hlc: causal.NewHLC(1_000, 0), down: map[ring.NodeID]bool{}, checkpointThreshold: 1,
 	}
 	r.store = verifyTrees(t, openStore(t, r.fs, "/new"))
-	r.work = Task{Transfer: storage.Transfer{Last: math.MaxUint64, Group: 3, OriginEpoch: 5}, NumRequiredSources: 2,
+	r.streamTask = Task{Transfer: storage.Transfer{Last: math.MaxUint64, Group: 3, OriginEpoch: 5}, NumRequiredSources: 2,
 		OwnersChangedEpoch: 5}
 	for i := 1; i <= 3; i++ {
 		r.sources[id(i)] = verifyTrees(t, openStore(t, vfs.NewMem(), "/source"))
-		r.work.Sources = append(r.work.Sources, id(i))
+		r.streamTask.Sources = append(r.streamTask.Sources, id(i))
 	}
 	r.o = Options{
 		Fetcher: r, Members: r, Catalog: r, Watermarks: r, Clock: causal.NewClock(time.Now, math.MaxInt64, 0),
@@ -114,7 +114,7 @@ func (r *rig) Policy(b uint64, _ int) (causal.Policy, bool, error) {
 }
 
 func (r *rig) HandleSourceGCThreshold(ctx context.Context, w Task, level causal.HLC) error {
-	r.heard = append(r.heard, level)
+	r.seenGCThresholds = append(r.seenGCThresholds, level)
 	c := r.store.WatermarksFor(3, 0)
 	c.GCThreshold, c.Rebuilding = level, w.State == ReplicaComplete
 	return r.store.WatermarkStore().Set(ctx, 0, []storage.Watermarks{c})
@@ -146,7 +146,7 @@ func (h advanceHook) AdvanceStreamedWatermarks(ctx context.Context, updates []Wa
 }
 
 func (r *rig) FetchPage(ctx context.Context, id ring.NodeID, epoch uint64, ask *pb.PullRange) (*pb.PullRangeReply, error) {
-	r.asked, r.of = append(r.asked, ask), append(r.of, id)
+	r.requests, r.requestSources = append(r.requests, ask), append(r.requestSources, id)
 	source := PageServer{Store: r.sources[id], Catalog: r}
 	part, err := ParseRange(ask)
 	if err != nil {
@@ -156,15 +156,15 @@ func (r *rig) FetchPage(ctx context.Context, id ring.NodeID, epoch uint64, ask *
 	if page == nil {
 		page = new(pb.PullRangeReply)
 	}
-	if r.meddle != nil {
-		r.meddle(id, page, &err)
+	if r.interceptReply != nil {
+		r.interceptReply(id, page, &err)
 	}
 	return page, err
 }
 
 // isFullRange reports whether the request covers the task's entire range.
 func (r *rig) isFullRange(ask *pb.PullRange) bool {
-	return ask.FirstToken == r.work.First && ask.LastToken == r.work.Last
+	return ask.FirstToken == r.streamTask.First && ask.LastToken == r.streamTask.Last
 }
 
 func itemOf(b uint64, partition string) storage.Key {
@@ -221,26 +221,26 @@ func (r *rig) setWatermarks(on *storage.Store, floor, level causal.HLC) {
 	}
 }
 
-// puller returns a new Streamer for the rig's store.
-func (r *rig) puller() *Streamer {
+// newStreamer returns a new Streamer for the rig's store.
+func (r *rig) newStreamer() *Streamer {
 	r.o.Store = r.store
 	p := New(r.o)
-	p.checkpointBytes = r.saveBytes
+	p.checkpointBytes = r.checkpointThreshold
 	return p
 }
 
-// pull streams the rig's task with timeout d and returns the Streamer that it used.
-func (r *rig) pull(epoch uint64, d time.Duration) (*Streamer, error) {
+// streamWithTimeout streams the rig's task with timeout d and returns the Streamer that it used.
+func (r *rig) streamWithTimeout(epoch uint64, d time.Duration) (*Streamer, error) {
 	r.t.Helper()
-	p := r.puller()
+	p := r.newStreamer()
 	ctx, cancel := context.WithTimeout(context.Background(), d)
 	defer cancel()
-	return p, p.Stream(ctx, epoch, []Task{r.work})
+	return p, p.Stream(ctx, epoch, []Task{r.streamTask})
 }
 
 func (r *rig) streamToEnd() *Streamer {
 	r.t.Helper()
-	p, err := r.pull(6, time.Hour)
+	p, err := r.streamWithTimeout(6, time.Hour)
 	if err != nil {
 		r.t.Fatalf("pull: %v (%+v)", err, p.Progress())
 	}
@@ -254,7 +254,7 @@ func (r *rig) streamToEnd() *Streamer {
 // the last streaming error must contain it.
 func (r *rig) requireStuck(why error) {
 	r.t.Helper()
-	p, err := r.pull(6, 8*time.Second)
+	p, err := r.streamWithTimeout(6, 8*time.Second)
 	if !errors.Is(err, context.DeadlineExceeded) || r.complete() {
 		r.t.Fatalf("complete too early: %v", err)
 	}
@@ -268,8 +268,8 @@ func (r *rig) complete() bool {
 	if err != nil {
 		r.t.Fatal(err)
 	}
-	return len(CompletedRangeIndexes(marks, []storage.CompletedTransfer{{Transfer: r.work.Transfer,
-		NumSources: r.work.NumRequiredSources}})) == 1
+	return len(CompletedRangeIndexes(marks, []storage.CompletedTransfer{{Transfer: r.streamTask.Transfer,
+		NumSources: r.streamTask.NumRequiredSources}})) == 1
 }
 
 // crash simulates a power failure and reopens the new owner's store, leaving its Merkle hashes

@@ -18,14 +18,14 @@ import (
 	"github.com/starling-db/starling/storage"
 )
 
-// bubble runs a test in fake time.
-func bubble(t *testing.T, f func(*testing.T, *rig)) {
+// runWithRig runs a test in fake time.
+func runWithRig(t *testing.T, f func(*testing.T, *rig)) {
 	t.Helper()
 	synctest.Test(t, func(t *testing.T) { f(t, newRig(t)) })
 }
 
 // A new streaming run clears the previous run's last error but keeps the error count.
-func TestOldErrorIsForgotten(t *testing.T) {
+func TestNewRunClearsLastError(t *testing.T) {
 	var all progressStats
 	all.recordError(errors.New("away"))
 	all.begin(nil, time.Time{})
@@ -35,7 +35,7 @@ func TestOldErrorIsForgotten(t *testing.T) {
 }
 
 func TestStreamRanges(t *testing.T) {
-	bubble(t, func(t *testing.T, r *rig) {
+	runWithRig(t, func(t *testing.T, r *rig) {
 		r.fill()
 		r.setWatermarks(r.sources[id(1)], 700, 0)
 		r.setWatermarks(r.sources[id(2)], 600, 0)
@@ -50,7 +50,7 @@ func TestStreamRanges(t *testing.T) {
 		if c := r.store.WatermarksFor(3, 0); c.LowWatermark != 700 || c.GCThreshold != 0 {
 			t.Errorf("it claims %+v, want the highest floor of its sources", c)
 		}
-		if left, err := r.store.TransferLog().Progress(r.work.Transfer); err != nil || len(left) != 0 {
+		if left, err := r.store.TransferLog().Progress(r.streamTask.Transfer); err != nil || len(left) != 0 {
 			t.Errorf("cursors are left: %v, %v", left, err)
 		}
 	})
@@ -59,7 +59,7 @@ func TestStreamRanges(t *testing.T) {
 // An existing owner receives only the items that differ, including items for which it has an older
 // version or a version that the source lacks.
 func TestExistingOwnerFetchesDifferences(t *testing.T) {
-	bubble(t, func(t *testing.T, r *rig) {
+	runWithRig(t, func(t *testing.T, r *rig) {
 		r.fillWith(2000, 1<<10)
 		items, _, err := r.sources[id(1)].Range(t.Context(), storage.RangeRequest{Bucket: bucket})
 		for _, item := range items {
@@ -76,18 +76,18 @@ func TestExistingOwnerFetchesDifferences(t *testing.T) {
 		older := r.put("changed", 10, 1)
 		r.merge(r.store, "changed", older)
 		r.put("changed", 10, 1)
-		r.work.SelfIsSource, r.work.Sources, r.work.State = true, r.work.Sources[:1], ReplicaComplete
+		r.streamTask.SelfIsSource, r.streamTask.Sources, r.streamTask.State = true, r.streamTask.Sources[:1], ReplicaComplete
 		got := r.streamToEnd().Progress()
 		if got.Bytes > 1400*100 {
 			t.Errorf("%d bytes were fetched", got.Bytes)
 		}
 		r.requireItemsFrom(1)
-		for _, ask := range r.asked {
+		for _, ask := range r.requests {
 			if len(ask.Have) == 0 && !ask.Compare {
 				t.Error("it did not say what it has")
 			}
 		}
-		many := r.asked[1]
+		many := r.requests[1]
 		many.Have = make([]uint64, MaxPageItems+1)
 		if _, err := ParseRange(many); !errors.Is(err, ErrInvalidPage) {
 			t.Errorf("asked with %d hashes: %v", len(many.Have), err)
@@ -98,11 +98,11 @@ func TestExistingOwnerFetchesDifferences(t *testing.T) {
 // The new owner adopts the watermark of a source's first page. A later watermark does not cover the
 // pages that were read before it.
 func TestWatermarkFromFirstPage(t *testing.T) {
-	bubble(t, func(t *testing.T, r *rig) {
+	runWithRig(t, func(t *testing.T, r *rig) {
 		r.fill()
 		r.setWatermarks(r.sources[id(1)], 50, 0)
-		r.meddle = func(ring.NodeID, *pb.PullRangeReply, *error) {
-			r.setWatermarks(r.sources[id(1)], causal.HLC(50+len(r.asked)), 0)
+		r.interceptReply = func(ring.NodeID, *pb.PullRangeReply, *error) {
+			r.setWatermarks(r.sources[id(1)], causal.HLC(50+len(r.requests)), 0)
 		}
 		r.streamToEnd()
 		if c := r.store.WatermarksFor(3, 0); c.LowWatermark != 50 {
@@ -128,18 +128,18 @@ func TestCrashWhileBuffering(t *testing.T) {
 
 func crashAt(t *testing.T, at int, saveBytes int64) (crashed bool) {
 	t.Helper()
-	bubble(t, func(t *testing.T, r *rig) {
+	runWithRig(t, func(t *testing.T, r *rig) {
 		r.fill()
-		r.saveBytes = saveBytes
+		r.checkpointThreshold = saveBytes
 		ctx, cancel := context.WithCancel(context.Background())
 		defer cancel()
-		r.meddle = func(_ ring.NodeID, _ *pb.PullRangeReply, _ *error) {
-			if len(r.asked) == at {
+		r.interceptReply = func(_ ring.NodeID, _ *pb.PullRangeReply, _ *error) {
+			if len(r.requests) == at {
 				crashed = true
 				cancel()
 			}
 		}
-		if err := r.puller().Stream(ctx, 6, []Task{r.work}); (err != nil) != crashed {
+		if err := r.newStreamer().Stream(ctx, 6, []Task{r.streamTask}); (err != nil) != crashed {
 			t.Fatalf("page %d: %v", at, err)
 		}
 		if !crashed {
@@ -149,11 +149,11 @@ func crashAt(t *testing.T, at int, saveBytes int64) (crashed bool) {
 		if r.complete() {
 			t.Fatalf("complete after page %d", at)
 		}
-		r.meddle, r.asked = nil, nil
+		r.interceptReply, r.requests = nil, nil
 		r.streamToEnd()
 		r.requireItemsFrom(1, 2, 3)
-		if resumed := r.asked[0].After != nil || !r.isFullRange(r.asked[0]); saveBytes == 1 && at > 1 && at%6 != 0 && !resumed && len(r.asked) > 12-at+1 {
-			t.Errorf("after page %d it began anew: %d pages more", at, len(r.asked))
+		if resumed := r.requests[0].After != nil || !r.isFullRange(r.requests[0]); saveBytes == 1 && at > 1 && at%6 != 0 && !resumed && len(r.requests) > 12-at+1 {
+			t.Errorf("after page %d it began anew: %d pages more", at, len(r.requests))
 		}
 	})
 	return crashed
@@ -162,16 +162,16 @@ func crashAt(t *testing.T, at int, saveBytes int64) (crashed bool) {
 // mergeRecorder records the item count of each merge, separately for regular and bulk merges.
 type mergeRecorder struct {
 	*storage.Store
-	one, many []int
+	regularSizes, bulkSizes []int
 }
 
 func (m *mergeRecorder) StartMerge(ctx context.Context, merges []storage.MergeRequest) ([]error, storage.Commit) {
-	m.one = append(m.one, len(merges))
+	m.regularSizes = append(m.regularSizes, len(merges))
 	return m.Store.StartMerge(ctx, merges)
 }
 
 func (m *mergeRecorder) StartBulkMerge(ctx context.Context, merges []storage.MergeRequest) ([]error, storage.Commit) {
-	m.many = append(m.many, len(merges))
+	m.bulkSizes = append(m.bulkSizes, len(merges))
 	return m.Store.StartBulkMerge(ctx, merges)
 }
 
@@ -186,26 +186,26 @@ func TestBuffering(t *testing.T) {
 		"clients of a source": {sources: true},
 	} {
 		t.Run(name, func(t *testing.T) {
-			bubble(t, func(t *testing.T, r *rig) {
+			runWithRig(t, func(t *testing.T, r *rig) {
 				r.fillWith(3000, 2<<10)
-				r.saveBytes = 4 * MaxPageBytes
+				r.checkpointThreshold = 4 * MaxPageBytes
 				if c.clients {
 					r.simulateClients()
 				}
-				r.meddle = func(_ ring.NodeID, page *pb.PullRangeReply, _ *error) { page.Clients = c.sources }
+				r.interceptReply = func(_ ring.NodeID, page *pb.PullRangeReply, _ *error) { page.Clients = c.sources }
 				store := &mergeRecorder{Store: r.store}
-				p := r.puller()
+				p := r.newStreamer()
 				p.opts.Store = store
-				if err := p.Stream(t.Context(), 6, []Task{r.work}); err != nil {
+				if err := p.Stream(t.Context(), 6, []Task{r.streamTask}); err != nil {
 					t.Fatal(err)
 				}
 				r.requireItemsFrom(1, 2, 3)
 				const page = MaxPageBytes / (2 << 10)
-				if most := slices.Max(append(store.many, 0)); c.gathers && (len(store.one) > 0 || most < 3*page || most > 5*page) {
-					t.Errorf("merged were %v and, as many, %v items", store.one, store.many)
+				if most := slices.Max(append(store.bulkSizes, 0)); c.gathers && (len(store.regularSizes) > 0 || most < 3*page || most > 5*page) {
+					t.Errorf("merged were %v and, as many, %v items", store.regularSizes, store.bulkSizes)
 				}
-				if !c.gathers && (len(store.many) > 0 || slices.Max(store.one) > page) {
-					t.Errorf("merged were %v and, as many, %v items beside clients", store.one, store.many)
+				if !c.gathers && (len(store.bulkSizes) > 0 || slices.Max(store.regularSizes) > page) {
+					t.Errorf("merged were %v and, as many, %v items beside clients", store.regularSizes, store.bulkSizes)
 				}
 			})
 		})
@@ -215,32 +215,32 @@ func TestBuffering(t *testing.T) {
 // If a source fails mid-stream, the streamer switches to another. If the source recovers, the
 // streamer resumes from its cursor.
 func TestSourceFailure(t *testing.T) {
-	bubble(t, func(t *testing.T, r *rig) {
+	runWithRig(t, func(t *testing.T, r *rig) {
 		r.fill()
-		r.meddle = func(from ring.NodeID, _ *pb.PullRangeReply, err *error) {
-			if from == id(1) && len(r.asked) == 2 {
+		r.interceptReply = func(from ring.NodeID, _ *pb.PullRangeReply, err *error) {
+			if from == id(1) && len(r.requests) == 2 {
 				r.down[id(1)] = true
 				*err = errors.New("connection lost")
 			}
 		}
 		r.streamToEnd()
 		r.requireItemsFrom(2, 3)
-		if last := r.of[len(r.of)-1]; last != id(3) {
+		if last := r.requestSources[len(r.requestSources)-1]; last != id(3) {
 			t.Errorf("the last that was asked is %v", last)
 		}
 	})
-	bubble(t, func(t *testing.T, r *rig) {
+	runWithRig(t, func(t *testing.T, r *rig) {
 		r.fill()
-		r.work.Sources = r.work.Sources[:2]
-		r.meddle = func(_ ring.NodeID, _ *pb.PullRangeReply, err *error) {
-			if len(r.asked) == 2 {
+		r.streamTask.Sources = r.streamTask.Sources[:2]
+		r.interceptReply = func(_ ring.NodeID, _ *pb.PullRangeReply, err *error) {
+			if len(r.requests) == 2 {
 				*err = errors.New("it was restarted")
 			}
 		}
 		r.streamToEnd()
 		r.requireItemsFrom(1, 2)
 		begun := 0
-		for _, ask := range r.asked {
+		for _, ask := range r.requests {
 			if ask.After == nil && !ask.Compare {
 				begun++
 			}
@@ -254,22 +254,22 @@ func TestSourceFailure(t *testing.T) {
 var errStale = errors.New("stale")
 
 // A change of owners discards earlier progress, for both partly and fully read sources.
-func TestStaleInMidPull(t *testing.T) {
-	bubble(t, func(t *testing.T, r *rig) {
+func TestStaleEpochDuringStreaming(t *testing.T) {
+	runWithRig(t, func(t *testing.T, r *rig) {
 		r.fill()
-		r.meddle = func(from ring.NodeID, _ *pb.PullRangeReply, err *error) {
-			if from != id(1) && len(r.asked) > 7 {
+		r.interceptReply = func(from ring.NodeID, _ *pb.PullRangeReply, err *error) {
+			if from != id(1) && len(r.requests) > 7 {
 				*err = errStale
 			}
 		}
 		r.requireStuck(errStale)
-		r.meddle, r.asked = nil, nil
-		r.work.OwnersChangedEpoch = 7
-		if _, err := r.pull(7, time.Hour); err != nil {
+		r.interceptReply, r.requests = nil, nil
+		r.streamTask.OwnersChangedEpoch = 7
+		if _, err := r.streamWithTimeout(7, time.Hour); err != nil {
 			t.Fatal(err)
 		}
 		begun := map[int]bool{}
-		for i, ask := range r.asked {
+		for i, ask := range r.requests {
 			if ask.After == nil && !ask.Compare {
 				begun[i] = true
 			}
@@ -278,16 +278,16 @@ func TestStaleInMidPull(t *testing.T) {
 			t.Errorf("%d sources were read from the beginning, want two: old ones and new ones make no quorum", len(begun))
 		}
 	})
-	bubble(t, func(t *testing.T, r *rig) { // progress is kept if the owners are unchanged
+	runWithRig(t, func(t *testing.T, r *rig) { // progress is kept if the owners are unchanged
 		r.fill()
-		r.meddle = func(from ring.NodeID, _ *pb.PullRangeReply, err *error) {
+		r.interceptReply = func(from ring.NodeID, _ *pb.PullRangeReply, err *error) {
 			if from != id(1) {
 				*err = errStale
 			}
 		}
 		r.requireStuck(errStale)
-		r.meddle, r.asked, r.of = nil, nil, nil
-		if _, err := r.pull(7, time.Hour); err != nil || slices.Contains(r.of, id(1)) {
+		r.interceptReply, r.requests, r.requestSources = nil, nil, nil
+		if _, err := r.streamWithTimeout(7, time.Hour); err != nil || slices.Contains(r.requestSources, id(1)) {
 			t.Errorf("source 1 was read again, %v", err)
 		}
 	})
@@ -296,15 +296,15 @@ func TestStaleInMidPull(t *testing.T) {
 // Completion is tracked per origin epoch: a range that is complete for one origin must be streamed
 // again for another.
 func TestTwoOrigins(t *testing.T) {
-	bubble(t, func(t *testing.T, r *rig) {
+	runWithRig(t, func(t *testing.T, r *rig) {
 		r.fill()
 		r.streamToEnd()
-		r.work.OriginEpoch, r.work.OwnersChangedEpoch = 7, 7
+		r.streamTask.OriginEpoch, r.streamTask.OwnersChangedEpoch = 7, 7
 		if r.complete() {
 			t.Fatal("complete for an owner set that nothing was pulled for")
 		}
 		r.put("new", 10, 1, 2)
-		if _, err := r.pull(7, time.Hour); err != nil || !r.complete() {
+		if _, err := r.streamWithTimeout(7, time.Hour); err != nil || !r.complete() {
 			t.Fatal(err)
 		}
 		r.requireItemsFrom(1, 2)
@@ -342,11 +342,11 @@ func TestHostilePages(t *testing.T) {
 		"a bucket unheard of":  {func(p *pb.PullRangeReply) { p.Items = append(p.Items, foreign) }, ErrUnknownBucket, false},
 	} {
 		t.Run(name, func(t *testing.T) {
-			bubble(t, func(t *testing.T, r *rig) {
+			runWithRig(t, func(t *testing.T, r *rig) {
 				for i := range 9 {
 					r.put(string(rune('a'+i)), 10, 1, 2, 3)
 				}
-				r.meddle = func(_ ring.NodeID, p *pb.PullRangeReply, _ *error) {
+				r.interceptReply = func(_ ring.NodeID, p *pb.PullRangeReply, _ *error) {
 					if len(p.Items) == 0 {
 						return
 					}
@@ -366,7 +366,7 @@ func TestHostilePages(t *testing.T) {
 
 // A reply of a type unknown to this version must not be treated as an empty page.
 func TestMismatchedReply(t *testing.T) {
-	bubble(t, func(t *testing.T, r *rig) {
+	runWithRig(t, func(t *testing.T, r *rig) {
 		r.o.Fetcher = fetcherFunc(func(context.Context, ring.NodeID, uint64, *pb.PullRange) (*pb.PullRangeReply, error) {
 			return nil, nil
 		})
@@ -376,7 +376,7 @@ func TestMismatchedReply(t *testing.T) {
 
 // A source does not count toward the required sources if it has a corrupt item, is rebuilding, or
 // holds data of an unknown bucket.
-func TestSourcesThatDoNotCount(t *testing.T) {
+func TestIneligibleSources(t *testing.T) {
 	for name, c := range map[string]struct {
 		harm func(*rig, *storage.Store) error
 		why  error
@@ -419,7 +419,7 @@ func TestSourcesThatDoNotCount(t *testing.T) {
 		},
 	} {
 		t.Run(name, func(t *testing.T) {
-			bubble(t, func(t *testing.T, r *rig) {
+			runWithRig(t, func(t *testing.T, r *rig) {
 				r.fill()
 				first := r.sources[id(1)]
 				if err := c.harm(r, first); err != nil {
@@ -430,7 +430,7 @@ func TestSourcesThatDoNotCount(t *testing.T) {
 				r.down[id(3)] = false
 				r.streamToEnd() // from the two others
 				r.requireItemsFrom(2, 3)
-				r.work.OriginEpoch, r.down[id(3)] = 9, true
+				r.streamTask.OriginEpoch, r.down[id(3)] = 9, true
 				r.requireStuck(c.why)
 				if err := c.heal(r, first); err != nil {
 					t.Fatal(err)
@@ -443,11 +443,11 @@ func TestSourcesThatDoNotCount(t *testing.T) {
 }
 
 // An owner's local replica counts as a source, except while it has corrupt items or is rebuilding.
-func TestSelfCounts(t *testing.T) {
-	bubble(t, func(t *testing.T, r *rig) {
+func TestLocalReplicaAsSource(t *testing.T) {
+	runWithRig(t, func(t *testing.T, r *rig) {
 		r.fill()
-		r.work.SelfIsSource, r.work.State = true, ReplicaComplete
-		r.work.Sources = r.work.Sources[:1]
+		r.streamTask.SelfIsSource, r.streamTask.State = true, ReplicaComplete
+		r.streamTask.Sources = r.streamTask.Sources[:1]
 		r.merge(r.store, "own", r.put("own", 10))
 		if err := r.store.FaultInjector().InjectCorruption(t.Context(), itemOf(bucket, "own")); err != nil {
 			t.Fatal(err)
@@ -479,10 +479,10 @@ func TestSelfCounts(t *testing.T) {
 // there are none.
 func TestLostReplicas(t *testing.T) {
 	for left := range 2 {
-		bubble(t, func(t *testing.T, r *rig) {
+		runWithRig(t, func(t *testing.T, r *rig) {
 			r.put("a", 10, 1)
 			r.put("b", 10, 2)
-			r.work.Sources = r.work.Sources[:left]
+			r.streamTask.Sources = r.streamTask.Sources[:left]
 			r.streamToEnd()
 			if r.isVisible("a") != (left == 1) || r.isVisible("b") {
 				t.Errorf("%d sources are left: a %v, b %v", left, r.isVisible("a"), r.isVisible("b"))
@@ -498,14 +498,14 @@ func TestLostReplicas(t *testing.T) {
 
 // Ranges that become ready during a finalization are finalized as one batch. A failing range delays
 // the others only until each has been retried alone.
-func TestCompletedTogether(t *testing.T) {
+func TestBatchedFinalization(t *testing.T) {
 	const ranges = 64
-	t.Run("all can be", func(t *testing.T) { completedTogether(t, ranges, ranges, 3) })
-	t.Run("one can't be yet", func(t *testing.T) { completedTogether(t, ranges, 5, 2*ranges) })
+	t.Run("all can be", func(t *testing.T) { testBatchedFinalization(t, ranges, ranges, 3) })
+	t.Run("one can't be yet", func(t *testing.T) { testBatchedFinalization(t, ranges, 5, 2*ranges) })
 }
 
-func completedTogether(t *testing.T, ranges, bad, mostCalls int) {
-	bubble(t, func(t *testing.T, r *rig) {
+func testBatchedFinalization(t *testing.T, ranges, bad, mostCalls int) {
+	runWithRig(t, func(t *testing.T, r *rig) {
 		r.fill()
 		for _, s := range r.sources {
 			r.setWatermarks(s, r.hlc, 0)
@@ -513,7 +513,7 @@ func completedTogether(t *testing.T, ranges, bad, mostCalls int) {
 		var works []Task
 		size := math.MaxUint64/uint64(ranges) + 1
 		for i := range uint64(ranges) {
-			w := r.work
+			w := r.streamTask
 			w.First, w.Last = i*size, (i+1)*size-1
 			works = append(works, w)
 		}
@@ -542,7 +542,7 @@ func completedTogether(t *testing.T, ranges, bad, mostCalls int) {
 			}
 			return nil
 		}}
-		if err := r.puller().Stream(t.Context(), 6, works); err != nil {
+		if err := r.newStreamer().Stream(t.Context(), 6, works); err != nil {
 			t.Fatal(err)
 		}
 		marks, err := r.store.TransferLog().Completed()

@@ -11,13 +11,13 @@ import (
 
 // Under client load, the throttle charges a fixed cost per page. Without a rate limit, streaming is
 // not delayed.
-func TestPagesAreCounted(t *testing.T) {
+func TestThrottleChargesPerPage(t *testing.T) {
 	for _, rate := range []int64{0, 50 << 20} {
 		for _, clients := range []bool{false, true} {
-			bubble(t, func(t *testing.T, r *rig) {
+			runWithRig(t, func(t *testing.T, r *rig) {
 				r.fillWith(3*MaxPageItems, 10)
 				r.o.Budget = budget.New(budget.Settings{StreamRate: rate, Now: time.Now})
-				r.meddle = func(_ ring.NodeID, page *pb.PullRangeReply, _ *error) { page.Clients = clients }
+				r.interceptReply = func(_ ring.NodeID, page *pb.PullRangeReply, _ *error) { page.Clients = clients }
 				began := time.Now()
 				p := r.streamToEnd()
 				took, pages := time.Since(began), float64(p.Progress().Pages)

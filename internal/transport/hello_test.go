@@ -12,7 +12,7 @@ import (
 	"google.golang.org/protobuf/proto"
 )
 
-func TestAdmit(t *testing.T) {
+func TestValidateHello(t *testing.T) {
 	self := testIdentity(2)
 	good := testIdentity(1).hello(self.NodeID, time.Now())
 	tests := []struct {
@@ -62,7 +62,7 @@ func TestDifferentClustersRejectEachOther(t *testing.T) {
 			handled := Handler(func(context.Context, Peer, []*Request) { t.Error("a request was handled") })
 			id := testIdentity(2)
 			change(&id)
-			_, p, s := pair(t, handled, func(_, s *Options) { fakeOf(s).self = func() Identity { return id } })
+			_, p, s := newPoolAndServer(t, handled, func(_, s *Options) { fakeOf(s).self = func() Identity { return id } })
 			_, err := p.Call(t.Context(), peerTwo, ping())
 			var re *HelloRefusedError
 			if !errors.As(err, &re) || re.Peer != peerTwo {
@@ -78,7 +78,7 @@ func TestDifferentClustersRejectEachOther(t *testing.T) {
 // A node that restarts at the same address with an empty disk, and thus a new ID, is not mistaken
 // for the old node.
 func TestAddressTakenByAnotherNode(t *testing.T) {
-	n, p, s := pair(t, echo, nil)
+	n, p, s := newPoolAndServer(t, echo, nil)
 	if _, err := p.Call(t.Context(), peerTwo, ping()); err != nil {
 		t.Fatal(err)
 	}
@@ -109,7 +109,7 @@ func TestUnjoinedNodesMayOnlyBootstrap(t *testing.T) {
 		}
 		become(&client, 1, nil)
 		become(&server, 2, nil)
-		_, p, _ := pair(t, echo, func(c, s *Options) {
+		_, p, _ := newPoolAndServer(t, echo, func(c, s *Options) {
 			fakeOf(c).self = func() Identity { return *client.Load() }
 			fakeOf(s).self = func() Identity { return *server.Load() }
 		})
@@ -142,7 +142,7 @@ func TestUnjoinedNodesMayOnlyBootstrap(t *testing.T) {
 // An open stream ends when the server's cluster incarnation changes.
 func TestServerThatChangesItsCluster(t *testing.T) {
 	var incarnation atomic.Uint64
-	_, p, _ := pair(t, echo, func(_, s *Options) {
+	_, p, _ := newPoolAndServer(t, echo, func(_, s *Options) {
 		fakeOf(s).self = func() Identity { id := testIdentity(2); id.Incarnation = incarnation.Load(); return id }
 	})
 	if _, err := p.Call(t.Context(), peerTwo, ping()); err != nil {
@@ -160,7 +160,7 @@ func TestServerThatChangesItsCluster(t *testing.T) {
 
 func TestWallClocksAreCompared(t *testing.T) {
 	offsets := make(chan time.Duration, 2)
-	_, p, _ := pair(t, echo, func(c, s *Options) {
+	_, p, _ := newPoolAndServer(t, echo, func(c, s *Options) {
 		c.Now = func() time.Time { return time.Now().Add(time.Hour) }
 		fakeOf(c).onClockOffset = func(_ NodeID, d time.Duration) { offsets <- d }
 		fakeOf(s).onClockOffset = func(_ NodeID, d time.Duration) { offsets <- d }

@@ -49,7 +49,7 @@ func rawStreamWithoutHello(t *testing.T, n *memNet, addr string) clientStream {
 	return st
 }
 
-func TestStreamsOutOfOrder(t *testing.T) {
+func TestStreamProtocolViolations(t *testing.T) {
 	hello := testIdentity(1).hello(NodeID{2}, time.Now())
 	tests := map[string]func(clientStream) error{
 		"no Hello":             func(st clientStream) error { return st.Send(&pb.Frame{Requests: []*pb.PeerRequest{ping()}}) },
@@ -76,7 +76,7 @@ func TestStreamsOutOfOrder(t *testing.T) {
 	}
 	for name, send := range tests {
 		t.Run(name, func(t *testing.T) {
-			n, p, s := pair(t, echo, nil)
+			n, p, s := newPoolAndServer(t, echo, nil)
 			st := rawStreamWithoutHello(t, n, "two")
 			if err := send(st); err != nil && err != io.EOF {
 				t.Fatal(err)
@@ -101,7 +101,7 @@ func TestStreamsOutOfOrder(t *testing.T) {
 }
 
 func TestInvalidRequests(t *testing.T) {
-	n, _, _ := pair(t, echo, nil)
+	n, _, _ := newPoolAndServer(t, echo, nil)
 	st := rawStream(t, n, "two")
 	endless := ping()
 	endless.Id, endless.TimeoutUs = 3, 1<<63
@@ -127,7 +127,7 @@ func TestInvalidRequests(t *testing.T) {
 
 func TestSilentCaller(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		n, _, s := pair(t, echo, nil)
+		n, _, s := newPoolAndServer(t, echo, nil)
 		st := rawStreamWithoutHello(t, n, "two")
 		begin := time.Now()
 		if _, err := st.Recv(); status.Code(err) != codes.DeadlineExceeded {
@@ -140,7 +140,7 @@ func TestSilentCaller(t *testing.T) {
 }
 
 // A call fails promptly if the listener accepts the connection but stays silent or sends garbage.
-func TestPeerThatIsNoNode(t *testing.T) {
+func TestPeerWithWrongProtocol(t *testing.T) {
 	for _, noise := range []string{"", "HTTP/1.1 400 Bad Request\r\n\r\n", "\x00\x00\xff\xff\xff\xff\xff\xff\xff"} {
 		synctest.Test(t, func(t *testing.T) {
 			n := newMemNet()
@@ -173,7 +173,7 @@ func TestPeerThatIsNoNode(t *testing.T) {
 }
 
 func TestGarbageOnTheListener(t *testing.T) {
-	n, p, s := pair(t, echo, nil)
+	n, p, s := newPoolAndServer(t, echo, nil)
 	rng := rand.New(rand.NewPCG(1, 2))
 	for range 200 {
 		c, err := n.dial(t.Context(), "two")
@@ -202,12 +202,12 @@ func TestGarbageOnTheListener(t *testing.T) {
 // A message with a 1 GiB length prefix and a well-formed frame of many empty requests are both
 // rejected, without allocating memory beyond the bytes sent.
 func TestLengthsAreCheckedBeforeAllocating(t *testing.T) {
-	n, p, _ := pair(t, echo, nil)
+	n, p, _ := newPoolAndServer(t, echo, nil)
 	var before, after runtime.MemStats
 	runtime.ReadMemStats(&before)
 	for range 10 {
-		claim(t, n, 1<<30)   // exceeds the frame limit
-		claim(t, n, 100<<20) // within the limit, but the body is never sent
+		sendLengthPrefix(t, n, 1<<30)   // exceeds the frame limit
+		sendLengthPrefix(t, n, 100<<20) // within the limit, but the body is never sent
 	}
 	runtime.ReadMemStats(&after)
 	if grown := after.TotalAlloc - before.TotalAlloc; grown > 32<<20 {
@@ -232,9 +232,9 @@ func TestLengthsAreCheckedBeforeAllocating(t *testing.T) {
 	}
 }
 
-// claim opens a raw HTTP/2 stream and sends only the length prefix of a message of the given size.
+// sendLengthPrefix opens a raw HTTP/2 stream and sends only the length prefix of a message of the given size.
 // It waits until the server has rejected or read the prefix.
-func claim(t *testing.T, n *memNet, size uint32) {
+func sendLengthPrefix(t *testing.T, n *memNet, size uint32) {
 	t.Helper()
 	c, err := n.dial(t.Context(), "two")
 	if err != nil {

@@ -12,7 +12,7 @@ import (
 
 var testTime = time.UnixMilli(1_700_000_000_000)
 
-func TestPauseDoublesWithJitterUpToItsBound(t *testing.T) {
+func TestBackoffDelay(t *testing.T) {
 	seed := [32]byte{1}
 	chance := rand.NewChaCha8(seed)
 	for failures := range 200 {
@@ -44,7 +44,7 @@ func TestFramesAreBounded(t *testing.T) {
 	s := bareStream(t, func(l *Limits) { l.FrameBytes, l.FrameRequests, l.StreamInFlight = 1000, 4, 10 })
 	later := time.Now().Add(time.Hour)
 	for _, size := range []int{300, 300, 300, 300, 5000, 1, 1, 1, 1, 1, 1, 1} {
-		if err := s.submit(sized(size, later)); err != nil {
+		if err := s.submit(newCallWithSize(size, later)); err != nil {
 			t.Fatal(err)
 		}
 	}
@@ -72,8 +72,8 @@ func TestFramesAreBounded(t *testing.T) {
 	}
 }
 
-// sized returns a call with a no-op callback that is accounted as size bytes.
-func sized(size int, deadline time.Time) *call {
+// newCallWithSize returns a call with a no-op callback that is accounted as size bytes.
+func newCallWithSize(size int, deadline time.Time) *call {
 	c := newCall(ping(), deadline, func(*pb.PeerReply, error) {})
 	c.size = size
 	return c
@@ -82,22 +82,22 @@ func sized(size int, deadline time.Time) *call {
 func TestQueueIsBoundedInBytes(t *testing.T) {
 	s := bareStream(t, func(l *Limits) { l.QueueBytes = 1000 })
 	later := time.Now().Add(time.Hour)
-	alone := sized(5000, later)
+	alone := newCallWithSize(5000, later)
 	if err := s.submit(alone); err != nil {
 		t.Errorf("one that is larger than the budget may pass alone: %v", err)
 	}
 	var oe *OverloadError
-	if err := s.submit(sized(1, later)); !errors.As(err, &oe) || oe.Bytes != 5000 {
+	if err := s.submit(newCallWithSize(1, later)); !errors.As(err, &oe) || oe.Bytes != 5000 {
 		t.Errorf("beyond the budget: %v", err)
 	}
 	s.takeBatch() // in-flight calls count toward the limit too
-	if err := s.submit(sized(1, later)); !errors.As(err, &oe) {
+	if err := s.submit(newCallWithSize(1, later)); !errors.As(err, &oe) {
 		t.Errorf("beyond the budget: %v", err)
 	}
 	if sent, open := s.abandon(alone); !sent || !open {
 		t.Errorf("abandoned: sent %v, open %v", sent, open)
 	}
-	if err := s.submit(sized(1, later)); err != nil || s.outstandingBytes != 1 {
+	if err := s.submit(newCallWithSize(1, later)); err != nil || s.outstandingBytes != 1 {
 		t.Errorf("once there is room: %v, %d bytes", err, s.outstandingBytes)
 	}
 }

@@ -57,7 +57,7 @@ func testLogPositionsAreReported(t *testing.T, logged *pb.PeerRequest) {
 		}
 		echo(ctx, from, batch)
 	})
-	_, p, _ := pair(t, answer, func(c, s *Options) { side(c, 11, &one); side(s, 22, &two) })
+	_, p, _ := newPoolAndServer(t, answer, func(c, s *Options) { side(c, 11, &one); side(s, 22, &two) })
 	call := func(req *pb.PeerRequest) {
 		t.Helper()
 		if _, err := p.Call(t.Context(), peerTwo, req); err != nil {

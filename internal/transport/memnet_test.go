@@ -105,7 +105,7 @@ type gatedConn struct {
 	closed chan struct{}
 }
 
-func (c *gatedConn) pass() {
+func (c *gatedConn) waitWhileFrozen() {
 	c.host.mu.Lock()
 	gate := c.host.gate
 	c.host.mu.Unlock()
@@ -116,14 +116,14 @@ func (c *gatedConn) pass() {
 }
 
 func (c *gatedConn) Read(b []byte) (int, error) {
-	c.pass()
+	c.waitWhileFrozen()
 	n, err := c.Conn.Read(b)
-	c.pass()
+	c.waitWhileFrozen()
 	return n, err
 }
 
 func (c *gatedConn) Write(b []byte) (int, error) {
-	c.pass()
+	c.waitWhileFrozen()
 	return c.Conn.Write(b)
 }
 

@@ -98,8 +98,8 @@ func (s *testServer) stop() {
 	s.gs.Stop()
 }
 
-// pair returns a network, a pool for node 1, and a server for node 2 at address "two".
-func pair(t *testing.T, h Handler, change func(client, server *Options)) (*memNet, *Pool, *testServer) {
+// newPoolAndServer returns a network, a pool for node 1, and a server for node 2 at address "two".
+func newPoolAndServer(t *testing.T, h Handler, change func(client, server *Options)) (*memNet, *Pool, *testServer) {
 	t.Helper()
 	n := newMemNet()
 	co, so := options(n, testIdentity(1)), options(n, testIdentity(2))
@@ -145,7 +145,7 @@ func write(size int) *pb.PeerRequest {
 	return &pb.PeerRequest{Body: &pb.PeerRequest_Write{Write: &pb.WriteState{State: make([]byte, size)}}}
 }
 
-func within(t *testing.T, d time.Duration) context.Context {
+func timeoutContext(t *testing.T, d time.Duration) context.Context {
 	t.Helper()
 	ctx, cancel := context.WithTimeout(context.Background(), d)
 	t.Cleanup(cancel)

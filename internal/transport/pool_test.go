@@ -11,7 +11,7 @@ import (
 	"time"
 )
 
-func TestRepliesAreMatchedWhateverTheirOrder(t *testing.T) {
+func TestOutOfOrderReplies(t *testing.T) {
 	shuffled := Handler(func(_ context.Context, _ Peer, batch []*Request) {
 		for _, i := range rand.Perm(len(batch)) {
 			r := batch[i]
@@ -22,13 +22,13 @@ func TestRepliesAreMatchedWhateverTheirOrder(t *testing.T) {
 			r.Reply(replyTo(r.Message))
 		}
 	})
-	_, p, _ := pair(t, shuffled, nil)
+	_, p, _ := newPoolAndServer(t, shuffled, nil)
 	var wg sync.WaitGroup
 	for i := range 64 {
 		wg.Go(func() {
 			for j := range 50 {
 				key := fmt.Sprintf("%d/%d", i, j)
-				reply, err := p.Call(within(t, time.Minute), peerTwo, read(key))
+				reply, err := p.Call(timeoutContext(t, time.Minute), peerTwo, read(key))
 				if err != nil || string(reply.GetRead().GetState()) != key {
 					t.Errorf("read %s: %v, %v", key, reply, err)
 					return
@@ -43,8 +43,8 @@ func TestRepliesAreMatchedWhateverTheirOrder(t *testing.T) {
 	}
 }
 
-func TestOneBodyMayGoToManyPeers(t *testing.T) {
-	n, p, _ := pair(t, echo, nil)
+func TestRequestSharedAcrossPeers(t *testing.T) {
+	n, p, _ := newPoolAndServer(t, echo, nil)
 	o := options(n, testIdentity(3))
 	three := startServer(n, "three", o, echo)
 	defer three.stop()
@@ -53,7 +53,7 @@ func TestOneBodyMayGoToManyPeers(t *testing.T) {
 	for _, peer := range []Peer{peerTwo, {ID: NodeID{3}, Addr: "three"}} {
 		for range 20 {
 			wg.Go(func() {
-				if _, err := p.Call(within(t, time.Minute), peer, req); err != nil {
+				if _, err := p.Call(timeoutContext(t, time.Minute), peer, req); err != nil {
 					t.Error(err)
 				}
 			})
@@ -75,7 +75,7 @@ func TestKilledPeerFailsCallsAtOnce(t *testing.T) {
 			}
 			started <- struct{}{}
 		})
-		n, p, _ := pair(t, hang, nil)
+		n, p, _ := newPoolAndServer(t, hang, nil)
 		if _, err := p.Call(t.Context(), peerTwo, ping()); err != nil {
 			t.Fatal(err)
 		}
@@ -103,7 +103,7 @@ func TestKilledPeerFailsCallsAtOnce(t *testing.T) {
 
 func TestStoppedPeer(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		n, p, _ := pair(t, echo, func(c, _ *Options) { c.QueueLength, c.StreamInFlight = 16, 8 })
+		n, p, _ := newPoolAndServer(t, echo, func(c, _ *Options) { c.QueueLength, c.StreamInFlight = 16, 8 })
 		if _, err := p.Call(t.Context(), peerTwo, ping()); err != nil {
 			t.Fatal(err)
 		}
@@ -154,7 +154,7 @@ func TestStoppedPeer(t *testing.T) {
 
 func TestReconnectBacksOff(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		n, p, s := pair(t, echo, nil)
+		n, p, s := newPoolAndServer(t, echo, nil)
 		if _, err := p.Call(t.Context(), peerTwo, ping()); err != nil {
 			t.Fatal(err)
 		}
@@ -206,7 +206,7 @@ func TestNewAddressIsTriedAtOnce(t *testing.T) {
 
 func TestCloseFailsCallsAndWaits(t *testing.T) {
 	hang := Handler(func(ctx context.Context, _ Peer, _ []*Request) { <-ctx.Done() })
-	_, p, _ := pair(t, hang, nil)
+	_, p, _ := newPoolAndServer(t, hang, nil)
 	errs := make(chan error, 3)
 	for range cap(errs) {
 		go func() {
@@ -228,8 +228,8 @@ func TestCloseFailsCallsAndWaits(t *testing.T) {
 	}
 }
 
-func TestCallRefusesWhatCannotBeSent(t *testing.T) {
-	_, p, _ := pair(t, echo, nil)
+func TestCallRejectsUnsendableRequests(t *testing.T) {
+	_, p, _ := newPoolAndServer(t, echo, nil)
 	var se *SizeError
 	if _, err := p.Call(t.Context(), peerTwo, write(MaxMessageBytes)); !errors.As(err, &se) {
 		t.Errorf("too large: %v", err)

@@ -65,7 +65,7 @@ func TestProcessStoppedAndKilled(t *testing.T) {
 	peer := Peer{ID: NodeID{2}, Addr: addr}
 	p := NewPool(options(nil, testIdentity(1)))
 	defer p.Close()
-	if _, err := p.Call(within(t, time.Minute), peer, ping()); err != nil {
+	if _, err := p.Call(timeoutContext(t, time.Minute), peer, ping()); err != nil {
 		t.Fatal(err)
 	}
 
@@ -73,19 +73,19 @@ func TestProcessStoppedAndKilled(t *testing.T) {
 	var ee *ExpiredError
 	err = nil
 	for err == nil { // kill(2) returns before every thread has stopped
-		_, err = p.Call(within(t, 200*time.Millisecond), peer, ping())
+		_, err = p.Call(timeoutContext(t, 200*time.Millisecond), peer, ping())
 	}
 	if !errors.As(err, &ee) || !ee.Sent {
 		t.Errorf("a stopped process: %v", err)
 	}
 	signal(t, cmd, syscall.SIGCONT)
-	if _, err := p.Call(within(t, time.Minute), peer, ping()); err != nil {
+	if _, err := p.Call(timeoutContext(t, time.Minute), peer, ping()); err != nil {
 		t.Errorf("once it goes on: %v", err)
 	}
 
 	unanswered := make(chan error, 1)
 	go func() {
-		_, err := p.Call(within(t, time.Minute), peer, read("x"))
+		_, err := p.Call(timeoutContext(t, time.Minute), peer, read("x"))
 		unanswered <- err
 	}()
 	for p.Stats(false).InFlight == 0 {
@@ -101,7 +101,7 @@ func TestProcessStoppedAndKilled(t *testing.T) {
 	case <-time.After(time.Minute):
 		t.Fatal("a killed process held a call")
 	}
-	if _, err := p.Call(within(t, time.Minute), peer, ping()); !errors.As(err, &ue) || ue.Sent {
+	if _, err := p.Call(timeoutContext(t, time.Minute), peer, ping()); !errors.As(err, &ue) || ue.Sent {
 		t.Errorf("afterwards: %v", err)
 	}
 }

@@ -10,8 +10,8 @@ import (
 )
 
 // Reconnecting under load does not fail any call.
-func TestRenew(t *testing.T) {
-	n, p, _ := pair(t, echo, nil)
+func TestReconnectUnderLoad(t *testing.T) {
+	n, p, _ := newPoolAndServer(t, echo, nil)
 	ctx, stop := context.WithCancel(t.Context())
 	var callers sync.WaitGroup
 	var calls atomic.Int64
@@ -22,7 +22,7 @@ func TestRenew(t *testing.T) {
 				if i%4 == 0 {
 					call = p.CallBulk
 				}
-				if _, err := call(within(t, time.Minute), peerTwo, read("x")); err != nil {
+				if _, err := call(timeoutContext(t, time.Minute), peerTwo, read("x")); err != nil {
 					t.Error(err)
 					return
 				}
@@ -46,7 +46,7 @@ func TestRenew(t *testing.T) {
 
 // An in-flight call finishes on its original connection, which is then closed. If reconnecting
 // fails, the old connection is kept.
-func TestRenewWaitsForCalls(t *testing.T) {
+func TestReconnectWaitsForCalls(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		slow := Handler(func(_ context.Context, _ Peer, batch []*Request) {
 			time.Sleep(5 * time.Second)
@@ -55,7 +55,7 @@ func TestRenewWaitsForCalls(t *testing.T) {
 			}
 		})
 		var ended atomic.Int64
-		n, p, s := pair(t, slow, nil)
+		n, p, s := newPoolAndServer(t, slow, nil)
 		done := make(chan error)
 		go func() {
 			_, err := p.Call(context.Background(), peerTwo, read("x"))

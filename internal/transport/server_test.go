@@ -33,7 +33,7 @@ func TestDeadlinePropagates(t *testing.T) {
 			ended <- r.Context().Err()
 			r.Reply(replyTo(r.Message)) // too late: dropped
 		})
-		_, p, s := pair(t, h, nil)
+		_, p, s := newPoolAndServer(t, h, nil)
 		ctx, cancel := context.WithTimeout(t.Context(), 700*time.Millisecond)
 		defer cancel()
 		_, err := p.Call(ctx, peerTwo, read("x"))
@@ -54,7 +54,7 @@ func TestDeadlinePropagates(t *testing.T) {
 	})
 }
 
-func TestExpiredWorkIsNotBegun(t *testing.T) {
+func TestExpiredRequestsAreSkipped(t *testing.T) {
 	begun := 0
 	s := NewServer(options(newMemNet(), testIdentity(2)), func(*Request) bool { return false }, Handler(func(_ context.Context, _ Peer, batch []*Request) {
 		begun += len(batch)
@@ -87,7 +87,7 @@ func TestSlowHandlerDoesNotBlockOthers(t *testing.T) {
 			}
 			echo(ctx, from, batch)
 		})
-		_, p, _ := pair(t, slow, nil)
+		_, p, _ := newPoolAndServer(t, slow, nil)
 		var wg sync.WaitGroup
 		wg.Go(func() {
 			if _, err := p.Call(t.Context(), peerTwo, read("slow")); err != nil {
@@ -103,7 +103,7 @@ func TestSlowHandlerDoesNotBlockOthers(t *testing.T) {
 	})
 }
 
-func TestServerShedsBeyondItsBounds(t *testing.T) {
+func TestServerLoadShedding(t *testing.T) {
 	for name, change := range map[string]func(c, s *Options){
 		"of one stream": func(_, s *Options) { s.StreamInFlight = 4 },
 		"in all":        func(_, s *Options) { s.ServerInFlight = 4 },
@@ -116,7 +116,7 @@ func TestServerShedsBeyondItsBounds(t *testing.T) {
 					<-release
 					echo(ctx, from, batch)
 				})
-				_, p, s := pair(t, h, change)
+				_, p, s := newPoolAndServer(t, h, change)
 				var wg sync.WaitGroup
 				var mu sync.Mutex
 				got := map[string]int{}
@@ -159,7 +159,7 @@ func TestLargeRequestsAndRepliesTakeTheBulkStream(t *testing.T) {
 			r.Reply(reply)
 		}
 	})
-	_, p, _ := pair(t, h, nil)
+	_, p, _ := newPoolAndServer(t, h, nil)
 	if _, err := p.Call(t.Context(), peerTwo, write(large)); err != nil {
 		t.Fatal(err)
 	}
@@ -185,7 +185,7 @@ func TestBulkDoesNotBlockOtherRequests(t *testing.T) {
 			}
 			echo(ctx, from, batch)
 		})
-		n, p, _ := pair(t, h, func(_, s *Options) { s.ServerInFlight = 16 })
+		n, p, _ := newPoolAndServer(t, h, func(_, s *Options) { s.ServerInFlight = 16 })
 		var wg sync.WaitGroup
 		for range 6 {
 			wg.Go(func() {
@@ -212,13 +212,13 @@ func TestClockOffset(t *testing.T) {
 	ahead := errors.New("an hour ahead")
 	refuse := func(uint64) error { return ahead }
 	t.Run("of a request", func(t *testing.T) {
-		_, p, _ := pair(t, echo, func(_, s *Options) { fakeOf(s).observeHLC = refuse })
+		_, p, _ := newPoolAndServer(t, echo, func(_, s *Options) { fakeOf(s).observeHLC = refuse })
 		if _, err := p.Call(t.Context(), peerTwo, ping()); reasonOf(err) != "CLOCK_OFFSET" {
 			t.Error(err)
 		}
 	})
 	t.Run("of a reply", func(t *testing.T) {
-		_, p, _ := pair(t, echo, func(c, _ *Options) { fakeOf(c).observeHLC = refuse })
+		_, p, _ := newPoolAndServer(t, echo, func(c, _ *Options) { fakeOf(c).observeHLC = refuse })
 		var ce *ClockError
 		if _, err := p.Call(t.Context(), peerTwo, ping()); !errors.As(err, &ce) || !errors.Is(err, ahead) {
 			t.Error(err)
@@ -226,7 +226,7 @@ func TestClockOffset(t *testing.T) {
 	})
 	t.Run("frames carry it", func(t *testing.T) {
 		seen := make(chan uint64, 2)
-		_, p, _ := pair(t, echo, func(c, s *Options) {
+		_, p, _ := newPoolAndServer(t, echo, func(c, s *Options) {
 			fakeOf(c).hlc = func() uint64 { return 11 }
 			fakeOf(s).hlc = func() uint64 { return 22 }
 			note := func(h uint64) error { seen <- h; return nil }
@@ -246,7 +246,7 @@ func TestReplyOfAnotherKindIsAnError(t *testing.T) {
 		batch[0].Reply(&pb.PeerReply{Body: &pb.PeerReply_Write{}})
 		batch[0].Reply(replyTo(batch[0].Message)) // a second reply is ignored
 	})
-	_, p, _ := pair(t, h, nil)
+	_, p, _ := newPoolAndServer(t, h, nil)
 	if _, err := p.Call(t.Context(), peerTwo, ping()); reasonOf(err) != "INTERNAL" {
 		t.Error(err)
 	}
@@ -262,7 +262,7 @@ func TestServerCloseDrains(t *testing.T) {
 			}
 			echo(ctx, from, batch)
 		})
-		_, p, s := pair(t, h, nil)
+		_, p, s := newPoolAndServer(t, h, nil)
 		errs := make(chan error, 1)
 		go func() {
 			_, err := p.Call(context.Background(), peerTwo, read("slow"))
@@ -291,7 +291,7 @@ func TestServerCloseDrains(t *testing.T) {
 func TestServerCloseGivesUpAtItsDeadline(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		h := Handler(func(_ context.Context, _ Peer, batch []*Request) { <-batch[0].Context().Done() })
-		_, p, s := pair(t, h, nil)
+		_, p, s := newPoolAndServer(t, h, nil)
 		errs := make(chan error, 1)
 		go func() {
 			_, err := p.Call(context.Background(), peerTwo, read("for ever"))
@@ -321,7 +321,7 @@ func TestCallerThatDoesNotRead(t *testing.T) {
 				r.Reply(reply)
 			}
 		})
-		n, _, s := pair(t, h, func(_, s *Options) { s.StreamInFlight, s.QueuedReplyBytes = 64, 1<<20 })
+		n, _, s := newPoolAndServer(t, h, func(_, s *Options) { s.StreamInFlight, s.QueuedReplyBytes = 64, 1<<20 })
 		raw := rawStream(t, n, "two")
 		for id := range uint64(500) {
 			m := read("x")

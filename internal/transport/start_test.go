@@ -12,9 +12,9 @@ import (
 	pb "github.com/starling-db/starling/proto/starling/v1"
 )
 
-// TestStart checks that CallAsync invokes each callback exactly once and on time, however the peer
+// TestCallAsync checks that CallAsync invokes each callback exactly once and on time, however the peer
 // behaves.
-func TestStart(t *testing.T) {
+func TestCallAsync(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		h := Handler(func(ctx context.Context, from Peer, batch []*Request) {
 			for _, r := range batch {
@@ -23,7 +23,7 @@ func TestStart(t *testing.T) {
 				}
 			}
 		})
-		n, p, _ := pair(t, h, nil)
+		n, p, _ := newPoolAndServer(t, h, nil)
 		begin := time.Now()
 		type end struct {
 			err   error
@@ -79,9 +79,9 @@ func TestStart(t *testing.T) {
 	})
 }
 
-// TestStartFromWithinDone checks that a callback may call CallAsync.
-func TestStartFromWithinDone(t *testing.T) {
-	_, p, _ := pair(t, echo, nil)
+// TestCallAsyncFromCallback checks that a callback may call CallAsync.
+func TestCallAsyncFromCallback(t *testing.T) {
+	_, p, _ := newPoolAndServer(t, echo, nil)
 	done := make(chan error)
 	deadline := time.Now().Add(time.Minute)
 	left := 100
@@ -99,15 +99,15 @@ func TestStartFromWithinDone(t *testing.T) {
 	}
 }
 
-// TestStartAsksForLargeRepliesOnBulk checks that CallAsync, like Call, fetches large replies over
+// TestCallAsyncFetchesLargeRepliesOnBulk checks that CallAsync, like Call, fetches large replies over
 // the bulk stream.
-func TestStartAsksForLargeRepliesOnBulk(t *testing.T) {
+func TestCallAsyncFetchesLargeRepliesOnBulk(t *testing.T) {
 	large := Handler(func(_ context.Context, _ Peer, batch []*Request) {
 		for _, r := range batch {
 			r.Reply(&pb.PeerReply{Body: &pb.PeerReply_Read{Read: &pb.ReadStateReply{State: make([]byte, 300<<10)}}})
 		}
 	})
-	_, p, _ := pair(t, large, nil)
+	_, p, _ := newPoolAndServer(t, large, nil)
 	done := make(chan error, 1)
 	p.CallAsync(time.Now().Add(time.Minute), peerTwo, read("x"), func(reply *pb.PeerReply, err error) {
 		if err == nil && len(reply.GetRead().GetState()) != 300<<10 {

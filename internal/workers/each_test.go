@@ -9,7 +9,7 @@ import (
 
 // ParallelFor makes each call exactly once, at its maximum concurrency, and returns its workers to
 // the pool.
-func TestEach(t *testing.T) {
+func TestParallelFor(t *testing.T) {
 	for _, n := range []int{0, 1, parallelForConcurrency, 3*parallelForConcurrency + 1} {
 		synctest.Test(t, func(t *testing.T) {
 			p := New(1000, time.Hour)

@@ -8,10 +8,10 @@ import (
 	"time"
 )
 
-type timedKey struct{}
+type testContextKey struct{}
 
-// TestTimed compares a LazyContext with context.WithDeadline, varying when Done is first called.
-func TestTimed(t *testing.T) {
+// TestLazyContext compares a LazyContext with context.WithDeadline, varying when Done is first called.
+func TestLazyContext(t *testing.T) {
 	for _, c := range []struct {
 		name         string
 		parent, due  time.Duration // timeouts; 0 means the parent has no deadline
@@ -26,7 +26,7 @@ func TestTimed(t *testing.T) {
 		for _, waits := range []time.Duration{0, 200 * time.Millisecond, 2 * time.Second} {
 			t.Run(c.name+" "+waits.String(), func(t *testing.T) {
 				synctest.Test(t, func(t *testing.T) {
-					parent, cancelParent := context.WithCancel(context.WithValue(t.Context(), timedKey{}, "v"))
+					parent, cancelParent := context.WithCancel(context.WithValue(t.Context(), testContextKey{}, "v"))
 					defer cancelParent()
 					if c.parent > 0 {
 						var cancel context.CancelFunc
@@ -47,8 +47,8 @@ func TestTimed(t *testing.T) {
 					same := func() {
 						t.Helper()
 						synctest.Wait()
-						if !errors.Is(got.Err(), want.Err()) || got.Err() == nil != (want.Err() == nil) || got.Value(timedKey{}) != "v" {
-							t.Errorf("ended with %v, want %v; value %v", got.Err(), want.Err(), got.Value(timedKey{}))
+						if !errors.Is(got.Err(), want.Err()) || got.Err() == nil != (want.Err() == nil) || got.Value(testContextKey{}) != "v" {
+							t.Errorf("ended with %v, want %v; value %v", got.Err(), want.Err(), got.Value(testContextKey{}))
 						}
 						if a, _ := got.Deadline(); !a.Equal(must(want.Deadline())) {
 							t.Errorf("due at %v", a)

@@ -44,7 +44,7 @@ func TestWorkersAreReused(t *testing.T) {
 		defer p.Close()
 		ids := make(map[string]bool)
 		for range 100 {
-			p.Go(func() { ids[goroutine()] = true })
+			p.Go(func() { ids[goroutineID()] = true })
 			synctest.Wait()
 		}
 		if len(ids) != 1 {
@@ -54,8 +54,8 @@ func TestWorkersAreReused(t *testing.T) {
 	})
 }
 
-// goroutine returns the stack trace header, which identifies the calling goroutine.
-func goroutine() string {
+// goroutineID returns the stack trace header, which identifies the calling goroutine.
+func goroutineID() string {
 	var b [64]byte
 	head := string(b[:runtime.Stack(b[:], false)])
 	for i := range head {
@@ -87,7 +87,7 @@ func TestNoMoreThanMaxAreKept(t *testing.T) {
 	})
 }
 
-func TestIdleWorkersEnd(t *testing.T) {
+func TestIdleWorkersExit(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		const idle = time.Second
 		p := New(8, idle)
@@ -109,7 +109,7 @@ func TestIdleWorkersEnd(t *testing.T) {
 }
 
 // A worker that has just become idle is kept for at least the idle timeout.
-func TestWorkersStayForAWhile(t *testing.T) {
+func TestWorkersSurviveUntilIdleTimeout(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		const idle = time.Second
 		p := New(8, idle)
@@ -194,16 +194,16 @@ func TestConcurrentGo(t *testing.T) {
 	}
 }
 
-// deep recurses to outgrow a goroutine's initial stack.
+// growStack recurses to outgrow a goroutine's initial stack.
 //
 //go:noinline
-func deep(n int) byte {
+func growStack(n int) byte {
 	var frame [512]byte
 	frame[n%len(frame)] = byte(n)
 	if n == 0 {
 		return frame[0]
 	}
-	return frame[n%len(frame)] + deep(n-1)
+	return frame[n%len(frame)] + growStack(n-1)
 }
 
 func benchmark(b *testing.B, run func(f func())) {
@@ -211,7 +211,7 @@ func benchmark(b *testing.B, run func(f func())) {
 	for b.Loop() {
 		for range 64 {
 			wg.Add(1)
-			run(func() { deep(20); wg.Done() })
+			run(func() { growStack(20); wg.Done() })
 		}
 		wg.Wait()
 	}

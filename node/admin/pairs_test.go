@@ -8,7 +8,7 @@ import (
 )
 
 // Every pair is scheduled exactly once, and no node appears in two pairs of the same round.
-func TestRounds(t *testing.T) {
+func TestRoundRobinPairs(t *testing.T) {
 	for n := range 10 {
 		members := make([]ring.NodeID, n)
 		for i := range members {

@@ -8,7 +8,7 @@ import (
 	pb "github.com/starling-db/starling/proto/starling/v1"
 )
 
-func TestJudge(t *testing.T) {
+func TestEvaluateLag(t *testing.T) {
 	const (
 		green  = pb.Severity_SEVERITY_GREEN
 		yellow = pb.Severity_SEVERITY_YELLOW

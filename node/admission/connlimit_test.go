@@ -13,7 +13,7 @@ import (
 )
 
 // At the connection limit, a new connection evicts the longest-idle one, unless all are active.
-func TestCrowd(t *testing.T) {
+func TestIdleConnectionEviction(t *testing.T) {
 	inner, err := net.Listen("tcp", "127.0.0.1:0")
 	if err != nil {
 		t.Fatal(err)
@@ -79,13 +79,13 @@ func TestCrowd(t *testing.T) {
 	}
 }
 
-// seeming is a connection with a fake remote address.
-type seeming struct {
+// fakeAddrConn is a connection with a fake remote address.
+type fakeAddrConn struct {
 	net.Conn
 	from string
 }
 
-func (s seeming) RemoteAddr() net.Addr {
+func (s fakeAddrConn) RemoteAddr() net.Addr {
 	return net.TCPAddrFromAddrPort(netip.MustParseAddrPort(s.from))
 }
 
@@ -108,11 +108,11 @@ func TestPerAddressConnectionLimit(t *testing.T) {
 		{"loopback", 2, [3]string{"127.0.0.1:1", "127.0.0.1:2", "127.0.0.1:3"}, 0},
 	} {
 		t.Run(c.name, func(t *testing.T) {
-			incoming := make(given, len(c.from)+1)
+			incoming := make(chanListener, len(c.from)+1)
 			var far []net.Conn
 			for _, from := range c.from {
 				near, other := net.Pipe()
-				incoming <- seeming{near, from}
+				incoming <- fakeAddrConn{near, from}
 				far = append(far, other)
 			}
 			now := time.Second
@@ -142,18 +142,18 @@ func TestPerAddressConnectionLimit(t *testing.T) {
 	}
 }
 
-// given is a listener that accepts the connections sent on the channel.
-type given chan net.Conn
+// chanListener is a listener that accepts the connections sent on the channel.
+type chanListener chan net.Conn
 
-func (g given) Accept() (net.Conn, error) { return <-g, nil }
-func (given) Close() error                { return nil }
-func (given) Addr() net.Addr              { return nil }
+func (g chanListener) Accept() (net.Conn, error) { return <-g, nil }
+func (chanListener) Close() error                { return nil }
+func (chanListener) Addr() net.Addr              { return nil }
 
 // A connection with a stalled TLS handshake can be evicted immediately. One that has just finished
 // its handshake cannot.
 func TestHandshakingConnectionsAreEvicted(t *testing.T) {
 	now := time.Second
-	l := NewLimitListener(make(given), 1, 0, func() time.Duration { now += time.Millisecond; return now }, NewRejectionCounter("test", slog.New(slog.DiscardHandler)))
+	l := NewLimitListener(make(chanListener), 1, 0, func() time.Duration { now += time.Millisecond; return now }, NewRejectionCounter("test", slog.New(slog.DiscardHandler)))
 	enter := func() (c *trackedConn, far net.Conn, in bool) {
 		near, far := net.Pipe()
 		t.Cleanup(func() { _, _ = near.Close(), far.Close() })

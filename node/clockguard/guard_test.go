@@ -16,7 +16,7 @@ import (
 
 // A reading from a wrong clock must never become the HLC upper bound, no matter when the clock
 // jumps. Otherwise the node would have to wait until that time.
-func TestBoundOfAWrongClock(t *testing.T) {
+func TestWrongClockDoesNotRaiseUpperBound(t *testing.T) {
 	store, err := storage.Open(storage.Options{Dir: "data", FS: vfs.NewMem(), CacheBytes: 1 << 20, MemTableBytes: 1 << 20})
 	if err != nil {
 		t.Fatal(err)

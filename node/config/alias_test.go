@@ -23,13 +23,13 @@ const (
 	sourceCount
 )
 
-// given is one setting in one source.
-type given struct {
+// sourcedSetting is one setting in one source.
+type sourcedSetting struct {
 	source     int
 	key, value string
 }
 
-func loadGiven(t *testing.T, all ...given) (Config, error) {
+func loadSourcedSettings(t *testing.T, all ...sourcedSetting) (Config, error) {
 	t.Helper()
 	var args, environ []string
 	var yaml strings.Builder
@@ -50,9 +50,9 @@ func loadGiven(t *testing.T, all ...given) (Config, error) {
 // each lower source. It reads the result by the original key, which JSON output must keep.
 func TestAliasPrecedence(t *testing.T) {
 	for _, r := range renamed {
-		check := func(want string, all ...given) {
+		check := func(want string, all ...sourcedSetting) {
 			t.Helper()
-			c, err := loadGiven(t, all...)
+			c, err := loadSourcedSettings(t, all...)
 			reported := WithoutSecrets(c)
 			if _, listed := reported[r.name]; err != nil || listed || reported[r.alias] != want {
 				t.Errorf("%v: got %q, want %q; standard name reported: %t; error: %v", all,
@@ -60,13 +60,13 @@ func TestAliasPrecedence(t *testing.T) {
 			}
 		}
 		for high := range sourceCount {
-			check(r.first, given{high, r.name, r.first}, given{high, r.alias, r.first})
+			check(r.first, sourcedSetting{high, r.name, r.first}, sourcedSetting{high, r.alias, r.first})
 			for _, winner := range []string{r.name, r.alias} {
-				check(r.first, given{high, winner, r.first})
+				check(r.first, sourcedSetting{high, winner, r.first})
 				for low := range high {
 					for _, loser := range []string{r.name, r.alias} {
-						check(r.first, given{high, winner, r.first}, given{low, loser, r.second})
-						check(r.second, given{high, winner, r.second}, given{low, loser, r.first})
+						check(r.first, sourcedSetting{high, winner, r.first}, sourcedSetting{low, loser, r.second})
+						check(r.second, sourcedSetting{high, winner, r.second}, sourcedSetting{low, loser, r.first})
 					}
 				}
 			}
@@ -83,7 +83,7 @@ func TestAliasConflict(t *testing.T) {
 		inFlags: "--renew and --wipe-and-rejoin are the same setting but have different values (off and " +
 			"on): set only --wipe-and-rejoin",
 	} {
-		_, err := loadGiven(t, given{source, "wipe-and-rejoin", "on"}, given{source, "renew", "off"})
+		_, err := loadSourcedSettings(t, sourcedSetting{source, "wipe-and-rejoin", "on"}, sourcedSetting{source, "renew", "off"})
 		if err == nil || !strings.HasSuffix(err.Error(), want) {
 			t.Errorf("got %v, want %s", err, want)
 		}
@@ -91,7 +91,7 @@ func TestAliasConflict(t *testing.T) {
 			if value == "" && source == inFlags {
 				continue // only a variable or a key can be empty, which leaves it unset
 			}
-			_, err := loadGiven(t, given{source, "full-backup-interval", "2d"}, given{source, "base-interval", value})
+			_, err := loadSourcedSettings(t, sourcedSetting{source, "full-backup-interval", "2d"}, sourcedSetting{source, "base-interval", value})
 			if (err != nil) != conflict {
 				t.Errorf("source %d, 2d and %q: got error %v, want conflict %t", source, value, err, conflict)
 			}
@@ -116,7 +116,7 @@ func TestAliasHelp(t *testing.T) {
 
 func TestMisspelledAliasSuggestsStandardName(t *testing.T) {
 	for _, key := range []string{"base-intervall", "full-backup-intervall"} {
-		_, err := loadGiven(t, given{inFile, key, "1h"})
+		_, err := loadSourcedSettings(t, sourcedSetting{inFile, key, "1h"})
 		var unknown *UnknownKeyError
 		if !errors.As(err, &unknown) || unknown.Nearest != "full-backup-interval" {
 			t.Errorf("%s: got %v, want a suggestion of full-backup-interval", key, err)

@@ -297,7 +297,7 @@ func TestValidate(t *testing.T) {
 	}
 }
 
-func TestNameDefaultsToTheHosts(t *testing.T) {
+func TestNameDefaultsToHostname(t *testing.T) {
 	c, err := Load(nil, nil, "")
 	host, _ := os.Hostname()
 	if err != nil || c.Name != host {

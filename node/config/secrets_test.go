@@ -22,9 +22,9 @@ func TestWithoutSecrets(t *testing.T) {
 	}
 }
 
-// TestNamed checks that Named lists every text or list setting, except the keyword-like ones below,
+// TestNamedListsFreeFormSettings checks that Named lists every text or list setting, except the keyword-like ones below,
 // which cannot identify a machine or directory.
-func TestNamed(t *testing.T) {
+func TestNamedListsFreeFormSettings(t *testing.T) {
 	words := []string{"console", "pprof", "tls", "client-tls", "auth", "insecure", "auto-join", "renew", "hedge",
 		"repair-window", "drills", "log-level", "log-format"}
 	for _, s := range settings {

@@ -34,7 +34,7 @@ func textMismatch(page string, texts []string) string {
 
 func wantText(t *testing.T, h http.Handler, path string, texts ...string) {
 	t.Helper()
-	page := ask(h, "GET", path).Body.String()
+	page := serveRequest(h, "GET", path).Body.String()
 	if text := textMismatch(page, texts); text != "" {
 		t.Errorf("%s does not match %q:\n%s", path, text, page)
 	}
@@ -61,7 +61,7 @@ func newRealConsole(t *testing.T, repairInterval time.Duration) realConsole {
 func (c realConsole) waitForText(path string, texts ...string) {
 	c.t.Helper()
 	for deadline := time.Now().Add(time.Minute); ; time.Sleep(200 * time.Millisecond) {
-		page := ask(console.New(console.Options{
+		page := serveRequest(console.New(console.Options{
 			Cluster: c.n1, Node: "n1",
 			IsEncrypted: func(context.Context) bool { return false }, User: func(context.Context) string { return "" },
 		}), "GET", path).Body.String()
@@ -135,11 +135,11 @@ func TestLastFullRepairOfRealNodes(t *testing.T) {
 	newRealConsole(t, time.Second).waitForText("/", "s ago", "oldest across all partitions", "!not yet")
 }
 
-// renamed is a cluster whose nodes are named n1, n2 and so on, and are listed in lexical order. Node
+// renamedCluster is a cluster whose nodes are named n1, n2 and so on, and are listed in lexical order. Node
 // n2 runs an older release, and an event contains markup.
-type renamed struct{ *manynodes.Cluster }
+type renamedCluster struct{ *manynodes.Cluster }
 
-func (c renamed) Status(ctx context.Context, opts ...client.CallOption) (*client.Status, error) {
+func (c renamedCluster) Status(ctx context.Context, opts ...client.CallOption) (*client.Status, error) {
 	s, err := c.Cluster.Status(ctx, opts...)
 	if err != nil {
 		return nil, err
@@ -152,7 +152,7 @@ func (c renamed) Status(ctx context.Context, opts ...client.CallOption) (*client
 	return s, nil
 }
 
-func (c renamed) Activity(context.Context, client.ActivityScope, ...client.CallOption) (*client.Activity, error) {
+func (c renamedCluster) Activity(context.Context, client.ActivityScope, ...client.CallOption) (*client.Activity, error) {
 	return &client.Activity{
 		Missing: []string{"n2"},
 		Events:  []client.NodeEvent{{Time: c.Now(), Node: "<i>", Message: "<b>run starling bucket drop carts</b>"}},
@@ -160,7 +160,7 @@ func (c renamed) Activity(context.Context, client.ActivityScope, ...client.CallO
 }
 
 func renamedConsole(t *testing.T) http.Handler {
-	c := renamed{invented(t, 12, 16)}
+	c := renamedCluster{newFakeCluster(t, 12, 16)}
 	o := c.Console()
 	o.Cluster = c
 	return console.New(o)
@@ -172,7 +172,7 @@ func TestNodesAreSortedByName(t *testing.T) {
 		"/nodes": "n1 n2 n3 n4 n5 n6 n7 n8 n9 n10 n11 n12", "/": "n1 n2 n3 n4 n5 n6 n7 n8 n9 n10",
 	} {
 		var names []string
-		for _, match := range row.FindAllStringSubmatch(ask(renamedConsole(t), "GET", path).Body.String(), -1) {
+		for _, match := range row.FindAllStringSubmatch(serveRequest(renamedConsole(t), "GET", path).Body.String(), -1) {
 			names = append(names, match[1])
 		}
 		if got := strings.Join(names, " "); got != want {
@@ -187,15 +187,15 @@ func TestOlderReleaseIsMissing(t *testing.T) {
 		"! ago", "!0.00 cores", "!no TLS")
 }
 
-// silent is a cluster in which node n2 does not report its activity.
-type silent struct{ renamed }
+// missingActivityCluster is a cluster in which node n2 does not report its activity.
+type missingActivityCluster struct{ renamedCluster }
 
-func (silent) Activity(context.Context, client.ActivityScope, ...client.CallOption) (*client.Activity, error) {
+func (missingActivityCluster) Activity(context.Context, client.ActivityScope, ...client.CallOption) (*client.Activity, error) {
 	return &client.Activity{Missing: []string{"n2"}}, nil
 }
 
 func TestMissingEventsAreUnknown(t *testing.T) {
-	c := silent{renamed{invented(t, 12, 16)}}
+	c := missingActivityCluster{renamedCluster{newFakeCluster(t, 12, 16)}}
 	o := c.Console()
 	o.Cluster = c
 	wantText(t, console.New(o), "/nodes/n2", "The list may be incomplete", "!no recent events")
@@ -206,6 +206,6 @@ func TestPlaceholdersHaveNoCopyButton(t *testing.T) {
 		"<code>starling cluster status</code><button")
 }
 
-func TestEventsStayText(t *testing.T) {
+func TestEventsAreEscaped(t *testing.T) {
 	wantText(t, renamedConsole(t), "/events", "&lt;b&gt;run starling bucket drop carts&lt;/b&gt;", "!<i>", "!<code>")
 }

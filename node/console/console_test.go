@@ -38,7 +38,7 @@ var paths = []string{
 	"/conflicts", "/conflicts?bucket=sessions",
 }
 
-func invented(t testing.TB, nodes, partitions int) *manynodes.Cluster {
+func newFakeCluster(t testing.TB, nodes, partitions int) *manynodes.Cluster {
 	t.Helper()
 	c, err := manynodes.New(nodes, partitions)
 	if err != nil {
@@ -48,24 +48,24 @@ func invented(t testing.TB, nodes, partitions int) *manynodes.Cluster {
 }
 
 func TestUnhealthyFilterAcceptsFormerName(t *testing.T) {
-	page := ask(troubledConsole(t, 5, 16), "GET", "/nodes?state=trouble").Body.String()
+	page := serveRequest(unhealthyConsole(t, 5, 16), "GET", "/nodes?state=trouble").Body.String()
 	if !strings.Contains(page, `<option value="unhealthy" selected>`) {
 		t.Error("state=trouble does not select the filter for unhealthy nodes")
 	}
 }
 
-// troubled is a cluster in which the doctor finds a problem with every node, with its hints and with
+// unhealthyCluster is a cluster in which the doctor finds a problem with every node, with its hints and with
 // its backups.
-type troubled struct{ *manynodes.Cluster }
+type unhealthyCluster struct{ *manynodes.Cluster }
 
-func troubledConsole(t testing.TB, nodes, partitions int) http.Handler {
-	c := invented(t, nodes, partitions)
+func unhealthyConsole(t testing.TB, nodes, partitions int) http.Handler {
+	c := newFakeCluster(t, nodes, partitions)
 	o := c.Console()
-	o.Cluster = troubled{c}
+	o.Cluster = unhealthyCluster{c}
 	return console.New(o)
 }
 
-func (c troubled) Status(ctx context.Context, opts ...client.CallOption) (*client.Status, error) {
+func (c unhealthyCluster) Status(ctx context.Context, opts ...client.CallOption) (*client.Status, error) {
 	s, err := c.Cluster.Status(ctx, opts...)
 	if err != nil {
 		return nil, err
@@ -78,7 +78,7 @@ func (c troubled) Status(ctx context.Context, opts ...client.CallOption) (*clien
 	return s, nil
 }
 
-func (c troubled) CheckArchive(ctx context.Context, opts ...client.CallOption) (*client.Archive, error) {
+func (c unhealthyCluster) CheckArchive(ctx context.Context, opts ...client.CallOption) (*client.Archive, error) {
 	a, err := c.Cluster.CheckArchive(ctx, opts...)
 	if err != nil {
 		return nil, err
@@ -89,7 +89,7 @@ func (c troubled) CheckArchive(ctx context.Context, opts ...client.CallOption) (
 	return a, nil
 }
 
-func ask(h http.Handler, method, target string, change ...func(*http.Request)) *httptest.ResponseRecorder {
+func serveRequest(h http.Handler, method, target string, change ...func(*http.Request)) *httptest.ResponseRecorder {
 	r := httptest.NewRequest(method, "http://127.0.0.1:7403"+target, nil)
 	for _, f := range change {
 		f(r)
@@ -101,9 +101,9 @@ func ask(h http.Handler, method, target string, change ...func(*http.Request)) *
 
 // TestPagesStaySmall checks the size of every page for a large cluster with many problems.
 func TestPagesStaySmall(t *testing.T) {
-	h := troubledConsole(t, 500, 4096)
+	h := unhealthyConsole(t, 500, 4096)
 	for _, path := range paths {
-		w := ask(h, "GET", path)
+		w := serveRequest(h, "GET", path)
 		if w.Code != http.StatusOK || w.Body.Len() > maxPageBytes || !strings.Contains(w.Body.String(), "</html>") {
 			t.Errorf("%s: status %d, %d bytes, at most %d", path, w.Code, w.Body.Len(), maxPageBytes)
 		}
@@ -113,11 +113,11 @@ func TestPagesStaySmall(t *testing.T) {
 
 // BenchmarkPage renders each page for a large cluster and fails if one exceeds its time budget.
 func BenchmarkPage(b *testing.B) {
-	h := troubledConsole(b, 500, 4096)
+	h := unhealthyConsole(b, 500, 4096)
 	for _, path := range paths {
 		b.Run(strings.ReplaceAll(strings.TrimPrefix(path, "/"), "/", "_"), func(b *testing.B) {
 			for b.Loop() {
-				ask(h, "GET", path)
+				serveRequest(h, "GET", path)
 			}
 			if each := b.Elapsed() / time.Duration(b.N); each > maxPageTime {
 				b.Errorf("%s takes %v, at most %v", path, each, maxPageTime)
@@ -129,7 +129,7 @@ func BenchmarkPage(b *testing.B) {
 // TestOverviewShowsRemedies checks that the overview shows problems with their remedies, and
 // summarizes a problem that many nodes share.
 func TestOverviewShowsRemedies(t *testing.T) {
-	page := ask(troubledConsole(t, 500, 256), "GET", "/").Body.String()
+	page := serveRequest(unhealthyConsole(t, 500, 256), "GET", "/").Body.String()
 	for _, want := range []string{
 		// There are 501 findings each for nodes and backups, of which 10 (suspect nodes) are warnings.
 		"992 problems need attention", "has been dead for 1m13s", "starling cluster replace starling-eu-central-004",
@@ -144,37 +144,37 @@ func TestOverviewShowsRemedies(t *testing.T) {
 
 // TestFingerprintFollowsNodes checks that the state fingerprint changes only when a node's state does.
 func TestFingerprintFollowsNodes(t *testing.T) {
-	c := &changing{Cluster: invented(t, 5, 16)}
+	c := &mutableCluster{Cluster: newFakeCluster(t, 5, 16)}
 	h := console.New(c.Console())
-	first := ask(h, "GET", "/number").Body.String()
-	if again := ask(h, "GET", "/number").Body.String(); again != first || first == "" ||
-		!strings.Contains(ask(h, "GET", "/").Body.String(), `data-number="`+first+`"`) {
+	first := serveRequest(h, "GET", "/number").Body.String()
+	if again := serveRequest(h, "GET", "/number").Body.String(); again != first || first == "" ||
+		!strings.Contains(serveRequest(h, "GET", "/").Body.String(), `data-number="`+first+`"`) {
 		t.Errorf("%q, then %q", first, again)
 	}
 	c.dead = true
-	if after := ask(h, "GET", "/number").Body.String(); after == first {
+	if after := serveRequest(h, "GET", "/number").Body.String(); after == first {
 		t.Error("a node has died, and the number is the same")
 	}
-	if page := ask(h, "GET", "/nodes").Body.String(); !strings.Contains(page, "dead for 4s") {
+	if page := serveRequest(h, "GET", "/nodes").Body.String(); !strings.Contains(page, "dead for 4s") {
 		t.Error("the page does not have the dead node")
 	}
 }
 
-// changing is a cluster that can report a dead node or reject status calls.
-type changing struct {
+// mutableCluster is a cluster that can report a dead node or reject status calls.
+type mutableCluster struct {
 	*manynodes.Cluster
 	dead   bool
 	refuse *client.Error
 	token  []string // the authorization metadata of the last call
 }
 
-func (c *changing) Console() console.Options {
+func (c *mutableCluster) Console() console.Options {
 	o := c.Cluster.Console()
 	o.Cluster = c
 	return o
 }
 
-func (c *changing) Status(ctx context.Context, opts ...client.CallOption) (*client.Status, error) {
+func (c *mutableCluster) Status(ctx context.Context, opts ...client.CallOption) (*client.Status, error) {
 	c.token = metadata.ValueFromIncomingContext(ctx, "authorization")
 	if c.refuse != nil {
 		return nil, c.refuse
@@ -186,38 +186,38 @@ func (c *changing) Status(ctx context.Context, opts ...client.CallOption) (*clie
 	return s, err
 }
 
-// TestRights checks that unauthenticated users are redirected to the login page over TLS and get an
+// TestAuthentication checks that unauthenticated users are redirected to the login page over TLS and get an
 // error otherwise, and that the session token is passed on to cluster calls.
-func TestRights(t *testing.T) {
-	c := &changing{
-		Cluster: invented(t, 5, 16),
+func TestAuthentication(t *testing.T) {
+	c := &mutableCluster{
+		Cluster: newFakeCluster(t, 5, 16),
 		refuse:  &client.Error{Code: codes.Unauthenticated, Message: "node n1 lets in only users"},
 	}
 	o := c.Console()
-	if w := ask(console.New(o), "GET", "/nodes"); w.Code != http.StatusServiceUnavailable ||
+	if w := serveRequest(console.New(o), "GET", "/nodes"); w.Code != http.StatusServiceUnavailable ||
 		!strings.Contains(w.Body.String(), "lets in only users") {
 		t.Errorf("in plaintext: %d %s", w.Code, w.Body)
 	}
 	o.IsEncrypted = func(context.Context) bool { return true }
 	h := console.New(o)
-	if w := ask(h, "GET", "/nodes?zone=a"); w.Code != http.StatusSeeOther ||
+	if w := serveRequest(h, "GET", "/nodes?zone=a"); w.Code != http.StatusSeeOther ||
 		w.Header().Get("Location") != "/login?to=%2Fnodes%3Fzone%3Da" {
 		t.Errorf("%d to %s", w.Code, w.Header().Get("Location"))
 	}
-	if w := ask(h, "GET", "/number"); w.Code != http.StatusForbidden {
+	if w := serveRequest(h, "GET", "/number"); w.Code != http.StatusForbidden {
 		t.Errorf("the number: %d", w.Code)
 	}
 	c.refuse = nil
-	ask(h, "GET", "/", func(r *http.Request) { r.AddCookie(&http.Cookie{Name: "__Host-starling", Value: "slt1_x"}) })
+	serveRequest(h, "GET", "/", func(r *http.Request) { r.AddCookie(&http.Cookie{Name: "__Host-starling", Value: "slt1_x"}) })
 	if len(c.token) != 1 || c.token[0] != "Bearer slt1_x" {
 		t.Errorf("calls show %q", c.token)
 	}
 }
 
-// TestForeignSites checks the defenses against cross-site requests, framing and DNS rebinding.
-func TestForeignSites(t *testing.T) {
-	h := console.New(invented(t, 5, 16).Console())
-	w := ask(h, "GET", "/")
+// TestCrossSiteDefenses checks the defenses against cross-site requests, framing and DNS rebinding.
+func TestCrossSiteDefenses(t *testing.T) {
+	h := console.New(newFakeCluster(t, 5, 16).Console())
+	w := serveRequest(h, "GET", "/")
 	for name, want := range map[string]string{"Content-Security-Policy": "default-src 'none'",
 		"X-Frame-Options": "DENY", "Cross-Origin-Resource-Policy": "same-origin", "Cache-Control": "no-store"} {
 		if !strings.Contains(w.Header().Get(name), want) {
@@ -229,7 +229,7 @@ func TestForeignSites(t *testing.T) {
 		t.Error("the page has what its policy forbids")
 	}
 	for _, path := range []string{"/login", "/logout"} {
-		if w := ask(h, "POST", path,
+		if w := serveRequest(h, "POST", path,
 			func(r *http.Request) { r.Header.Set("Origin", "https://evil.example") }); w.Code != http.StatusForbidden {
 			t.Errorf("%s from another site: %d", path, w.Code)
 		}
@@ -239,7 +239,7 @@ func TestForeignSites(t *testing.T) {
 		"evil.example:7403":      http.StatusMisdirectedRequest,
 		"127.0.0.1.evil.example": http.StatusMisdirectedRequest,
 	} {
-		if w := ask(h, "GET", "/", func(r *http.Request) { r.Host = host }); w.Code != want {
+		if w := serveRequest(h, "GET", "/", func(r *http.Request) { r.Host = host }); w.Code != want {
 			t.Errorf("host %s: %d, want %d", host, w.Code, want)
 		}
 	}
@@ -247,15 +247,15 @@ func TestForeignSites(t *testing.T) {
 
 // TestLogin checks failed logins, the redirect after a login, and logout.
 func TestLogin(t *testing.T) {
-	o := invented(t, 5, 16).Console()
-	if page := ask(console.New(o), "GET", "/login").Body.String(); strings.Contains(page, "type=\"password\"") ||
+	o := newFakeCluster(t, 5, 16).Console()
+	if page := serveRequest(console.New(o), "GET", "/login").Body.String(); strings.Contains(page, "type=\"password\"") ||
 		!strings.Contains(page, "Logging in requires TLS") {
 		t.Error("a password is asked for in plaintext")
 	}
 	o.IsEncrypted = func(context.Context) bool { return true }
 	h := console.New(o)
 	body := url.Values{"user": {"ann"}, "password": {"wrong password"}, "to": {"/nodes"}}.Encode()
-	w := ask(h, "POST", "/login", func(r *http.Request) {
+	w := serveRequest(h, "POST", "/login", func(r *http.Request) {
 		r.Header.Set("Content-Type", "application/x-www-form-urlencoded")
 		r.Body, r.ContentLength = io.NopCloser(strings.NewReader(body)), int64(len(body))
 	})
@@ -267,12 +267,12 @@ func TestLogin(t *testing.T) {
 		"/nodes?zone=a": "/nodes?zone=a", "https://evil.example/": "/", "//evil.example": "/",
 		`/\evil.example`: "/", "": "/", "javascript:alert(1)": "/",
 	} {
-		page := ask(h, "GET", "/login?to="+url.QueryEscape(to)).Body.String()
+		page := serveRequest(h, "GET", "/login?to="+url.QueryEscape(to)).Body.String()
 		if !strings.Contains(page, `name="to" value="`+want+`"`) {
 			t.Errorf("after a login %q leads elsewhere than %q", to, want)
 		}
 	}
-	out := ask(h, "POST", "/logout").Result().Cookies()
+	out := serveRequest(h, "POST", "/logout").Result().Cookies()
 	if len(out) != 1 || out[0].Value != "" || !out[0].Expires.Before(time.Now()) || !out[0].HttpOnly ||
 		!out[0].Secure || out[0].SameSite != http.SameSiteStrictMode {
 		t.Errorf("a logout leaves %v", out)
@@ -281,30 +281,30 @@ func TestLogin(t *testing.T) {
 
 // TestNotFound checks the status codes for invalid paths and parameters.
 func TestNotFound(t *testing.T) {
-	h := console.New(invented(t, 5, 16).Console())
+	h := console.New(newFakeCluster(t, 5, 16).Console())
 	for path, want := range map[string]int{
 		"/nope": 404, "/nodes/nobody": 404, "/nodes?page=-7": 200, "/nodes?page=99999999999999999999": 200,
 		"/ring?partition=9999": 200, "/ring?bucket=none&node=none": 200,
 		"/key?key=%zz": 200, "/key?key=xyz&form=hex": 200, "/value?key=a&version=1": 404,
 		"/static/console.css": 200, "/static/%2e%2e/pages/frame.html": 404, "/pages/frame.html": 404,
 	} {
-		if w := ask(h, "GET", path); w.Code != want {
+		if w := serveRequest(h, "GET", path); w.Code != want {
 			t.Errorf("%s: %d, want %d", path, w.Code, want)
 		}
 	}
-	if w := ask(h, "DELETE", "/key?key=a"); w.Code != http.StatusMethodNotAllowed {
+	if w := serveRequest(h, "DELETE", "/key?key=a"); w.Code != http.StatusMethodNotAllowed {
 		t.Errorf("DELETE: %d", w.Code)
 	}
 }
 
-// TestValueIsAFile checks that a download has the exact bytes and is served as an attachment.
-func TestValueIsAFile(t *testing.T) {
-	c := invented(t, 5, 16)
+// TestValueDownload checks that a download has the exact bytes and is served as an attachment.
+func TestValueDownload(t *testing.T) {
+	c := newFakeCluster(t, 5, 16)
 	h := console.New(c.Console())
-	page := ask(h, "GET", "/key?bucket=b&key=a").Body.String()
+	page := serveRequest(h, "GET", "/key?bucket=b&key=a").Body.String()
 	_, link, _ := strings.Cut(page, `href="/value`)
 	link, _, _ = strings.Cut(link, `"`)
-	w := ask(h, "GET", "/value"+strings.ReplaceAll(link, "&amp;", "&"))
+	w := serveRequest(h, "GET", "/value"+strings.ReplaceAll(link, "&amp;", "&"))
 	result, err := c.Get(t.Context(), "b", client.NewKey("a", ""))
 	if err != nil {
 		t.Fatal(err)
@@ -316,13 +316,13 @@ func TestValueIsAFile(t *testing.T) {
 	}
 }
 
-// slow is a response writer that blocks until the test releases it.
-type slow struct {
+// blockingResponseWriter is a response writer that blocks until the test releases it.
+type blockingResponseWriter struct {
 	*httptest.ResponseRecorder
 	began, end chan struct{}
 }
 
-func (s slow) Write(b []byte) (int, error) {
+func (s blockingResponseWriter) Write(b []byte) (int, error) {
 	s.began <- struct{}{}
 	<-s.end
 	return s.ResponseRecorder.Write(b)
@@ -330,11 +330,11 @@ func (s slow) Write(b []byte) (int, error) {
 
 // TestDownloadsAreBounded checks the limit on concurrent downloads, which bounds memory use.
 func TestDownloadsAreBounded(t *testing.T) {
-	h := console.New(invented(t, 5, 16).Console())
-	_, link, _ := strings.Cut(ask(h, "GET", "/key?bucket=b&key=a").Body.String(), `href="/value`)
+	h := console.New(newFakeCluster(t, 5, 16).Console())
+	_, link, _ := strings.Cut(serveRequest(h, "GET", "/key?bucket=b&key=a").Body.String(), `href="/value`)
 	link, _, _ = strings.Cut(link, `"`)
 	target := "/value" + strings.ReplaceAll(link, "&amp;", "&")
-	w := slow{began: make(chan struct{}), end: make(chan struct{})}
+	w := blockingResponseWriter{began: make(chan struct{}), end: make(chan struct{})}
 	var sending sync.WaitGroup
 	for range 4 {
 		w.ResponseRecorder = httptest.NewRecorder()
@@ -342,12 +342,12 @@ func TestDownloadsAreBounded(t *testing.T) {
 		sending.Go(func() { h.ServeHTTP(one, httptest.NewRequest("GET", "http://127.0.0.1"+target, nil)) })
 		<-w.began
 	}
-	if fifth := ask(h, "GET", target); fifth.Code != http.StatusServiceUnavailable {
+	if fifth := serveRequest(h, "GET", target); fifth.Code != http.StatusServiceUnavailable {
 		t.Errorf("the fifth at a time: %d", fifth.Code)
 	}
 	close(w.end)
 	sending.Wait()
-	if next := ask(h, "GET", target); next.Code != http.StatusOK {
+	if next := serveRequest(h, "GET", target); next.Code != http.StatusOK {
 		t.Errorf("after them: %d", next.Code)
 	}
 }
@@ -359,42 +359,42 @@ func (noRing) DescribeRing(context.Context, ...client.CallOption) (*client.RingD
 	return nil, errors.New("too few nodes answer")
 }
 
-// TestExamineFails checks that the overview still renders when the health checks cannot run, and
+// TestOverviewWhenHealthChecksFail checks that the overview still renders when the health checks cannot run, and
 // does not report the cluster as healthy.
-func TestExamineFails(t *testing.T) {
-	c := invented(t, 5, 16)
+func TestOverviewWhenHealthChecksFail(t *testing.T) {
+	c := newFakeCluster(t, 5, 16)
 	o := c.Console()
 	o.Cluster = noRing{c}
-	if page := ask(console.New(o), "GET", "/").Body.String(); !strings.Contains(page, "too few nodes answer") ||
+	if page := serveRequest(console.New(o), "GET", "/").Body.String(); !strings.Contains(page, "too few nodes answer") ||
 		strings.Contains(page, "Cluster is healthy") || !strings.Contains(page, "starling-eu-central-005") {
 		t.Error(page)
 	}
 }
 
-// acting is a cluster that records the changes that forms request.
-type acting struct {
+// recordingCluster is a cluster that records the changes that forms request.
+type recordingCluster struct {
 	*manynodes.Cluster
 	done []string
 }
 
-func (a *acting) StageChanges(
+func (a *recordingCluster) StageChanges(
 	_ context.Context, s client.Staging, _ ...client.CallOption,
 ) ([]client.RingChange, error) {
 	a.done = append(a.done, fmt.Sprintf("stage %v %v", s.Changes, s.WithdrawAll))
 	return nil, nil
 }
 
-func (a *acting) ApplyChanges(_ context.Context, plan string, _ ...client.CallOption) (uint64, string, error) {
+func (a *recordingCluster) ApplyChanges(_ context.Context, plan string, _ ...client.CallOption) (uint64, string, error) {
 	a.done = append(a.done, "apply "+plan)
 	return 1, "", fmt.Errorf("user bob has no right to admin the cluster: %w", client.ErrPermission)
 }
 
 // TestBucketPolicyName checks that the Buckets page uses the standard name of the linear policy.
 func TestBucketPolicyName(t *testing.T) {
-	c := linearizable{invented(t, 5, 16)}
+	c := linearizable{newFakeCluster(t, 5, 16)}
 	o := c.Console()
 	o.Cluster = c
-	page := ask(console.New(o), "GET", "/buckets").Body.String()
+	page := serveRequest(console.New(o), "GET", "/buckets").Body.String()
 	if want := `data-l="Conflict policy">linearizable<`; !strings.Contains(page, want) {
 		t.Errorf("the page lacks %q:\n%s", want, page)
 	}
@@ -408,40 +408,40 @@ func (linearizable) ListBuckets(context.Context, ...client.CallOption) ([]client
 }
 
 func TestAccessPageStatesEnforcement(t *testing.T) {
-	o := invented(t, 5, 16).Console()
+	o := newFakeCluster(t, 5, 16).Console()
 	wantText(t, console.New(o), "/access", "does not enforce permissions")
 	o.EnforcePermissions = true
 	wantText(t, console.New(o), "/access", "!does not enforce permissions")
 }
 
-// archiving is a cluster whose archive trails by loss, although no node reports an error.
-type archiving struct {
+// laggingArchiveCluster is a cluster whose archive trails by loss, although no node reports an error.
+type laggingArchiveCluster struct {
 	*manynodes.Cluster
 	loss time.Duration
 }
 
-func (c archiving) CheckArchive(context.Context, ...client.CallOption) (*client.Archive, error) {
+func (c laggingArchiveCluster) CheckArchive(context.Context, ...client.CallOption) (*client.Archive, error) {
 	return &client.Archive{On: true, Loss: c.loss, HeldBackBy: "n3", Nodes: []client.ArchivingNode{{Name: "n3"}}}, nil
 }
 
 // One node is always the furthest behind, which matters only if the archive is late.
 func TestBackupsPageBlamesOnlyLateNodes(t *testing.T) {
 	for loss, want := range map[time.Duration]string{time.Second: "!Nodes delaying", time.Hour: "Nodes delaying"} {
-		c := invented(t, 5, 16)
+		c := newFakeCluster(t, 5, 16)
 		o := c.Console()
-		o.Cluster = archiving{c, loss}
+		o.Cluster = laggingArchiveCluster{c, loss}
 		wantText(t, console.New(o), "/backups", want)
 	}
 }
 
 // TestForms checks the action of each form. Without permissions, only loopback clients may submit one.
 func TestForms(t *testing.T) {
-	a := &acting{Cluster: invented(t, 5, 16)}
+	a := &recordingCluster{Cluster: newFakeCluster(t, 5, 16)}
 	o := a.Console()
 	o.Cluster = a
 	h := console.New(o)
 	send := func(path, from string, form url.Values) *httptest.ResponseRecorder {
-		return ask(h, "POST", path, func(r *http.Request) {
+		return serveRequest(h, "POST", path, func(r *http.Request) {
 			r.RemoteAddr, r.PostForm = from, form
 		})
 	}
@@ -468,7 +468,7 @@ func TestForms(t *testing.T) {
 			t.Errorf("%s %v from %s: %d, did %q", c.path, c.form, c.from, w.Code, did)
 		}
 	}
-	if page := ask(h, "GET", "/changes",
+	if page := serveRequest(h, "GET", "/changes",
 		func(r *http.Request) { r.RemoteAddr = "10.0.0.9:4711" }).Body.String(); strings.Contains(page,
 		"<form method=\"post\" action=\"/changes") {
 		t.Error("there are forms that don't count")

@@ -9,7 +9,7 @@ import (
 	"github.com/starling-db/starling/ring"
 )
 
-func TestShowValue(t *testing.T) {
+func TestFormatValue(t *testing.T) {
 	for _, c := range []struct {
 		name, value, form, text string
 		cut                     bool
@@ -29,7 +29,7 @@ func TestShowValue(t *testing.T) {
 	}
 }
 
-func TestArguments(t *testing.T) {
+func TestItemCommand(t *testing.T) {
 	for want, of := range map[string]struct {
 		bucket string
 		key    client.Key
@@ -82,7 +82,7 @@ func TestRingMap(t *testing.T) {
 	}
 }
 
-func TestPlainNumbers(t *testing.T) {
+func TestNumberFormatting(t *testing.T) {
 	for _, c := range [][2]string{
 		{formatDuration(24 * time.Hour), "24h"}, {formatDuration(90 * time.Minute), "1h30m"}, {formatDuration(2 * time.Minute), "2m"},
 		{formatDuration(10 * time.Second), "10s"}, {formatDuration(0), ""}, {formatDuration(time.Hour + time.Second), "1h0m1s"},

@@ -151,11 +151,11 @@ func TestSessionRepliesAreBounded(t *testing.T) {
 		if r.GetId()%3 == 0 {
 			want = pb.Reason_REASON_OVERLOADED
 		}
-		if reason != fineReply && reason != want {
+		if reason != reasonOK && reason != want {
 			t.Errorf("call %d is answered %v", r.GetId(), reason)
 		}
 	}
-	if len(replies) != maxSessionCalls || count[fineReply] != maxSessionReplyBytes/(900<<10) {
+	if len(replies) != maxSessionCalls || count[reasonOK] != maxSessionReplyBytes/(900<<10) {
 		t.Errorf("%d replies: %v", len(replies), count)
 	}
 }
@@ -209,7 +209,7 @@ func TestStalledSessionsLeaveCapacityForOthers(t *testing.T) {
 			s.enqueueReply(c, &pb.SessionReply{Id: c.GetId(), Body: get})
 		}
 		for _, out := range s.replyQueue {
-			if reasonOfReply(out.reply) == fineReply {
+			if reasonOfReply(out.reply) == reasonOK {
 				accepted++
 			}
 		}
@@ -228,7 +228,7 @@ func TestStalledSessionsLeaveCapacityForOthers(t *testing.T) {
 	}
 }
 
-const fineReply = pb.Reason_REASON_UNSPECIFIED
+const reasonOK = pb.Reason_REASON_UNSPECIFIED
 
 // A draining session starts no new calls, and ends only after all in-flight calls are answered.
 func TestSessionDrains(t *testing.T) {

@@ -57,7 +57,7 @@ func TestRotatedFiles(t *testing.T) {
 	}
 }
 
-func auditing(t *testing.T, path string, log *slog.Logger) *Audit {
+func openTestAudit(t *testing.T, path string, log *slog.Logger) *Audit {
 	t.Helper()
 	c := config.Default()
 	c.Name, c.AuditLog, c.LogLevel = "n1", path, slog.LevelError
@@ -73,7 +73,7 @@ func auditing(t *testing.T, path string, log *slog.Logger) *Audit {
 func TestAuditLog(t *testing.T) {
 	path := filepath.Join(t.TempDir(), "audit")
 	for _, event := range []string{"one", "two"} {
-		a := auditing(t, path, slog.New(slog.DiscardHandler))
+		a := openTestAudit(t, path, slog.New(slog.DiscardHandler))
 		if event == "two" {
 			if err := os.Rename(path, path+".taken"); err != nil {
 				t.Fatal(err)
@@ -99,7 +99,7 @@ func TestAuditLogOnAFullDisk(t *testing.T) {
 		t.Skip("this machine has no /dev/full")
 	}
 	var log bytes.Buffer
-	a := auditing(t, "/dev/full", slog.New(slog.NewTextHandler(&log, nil)))
+	a := openTestAudit(t, "/dev/full", slog.New(slog.NewTextHandler(&log, nil)))
 	for range 10 {
 		a.Info("audit")
 	}

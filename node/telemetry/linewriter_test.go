@@ -10,13 +10,13 @@ import (
 	"testing/synctest"
 )
 
-func plain(w io.Writer) *slog.Logger { return slog.New(slog.NewTextHandler(w, nil)) }
+func newTextLogger(w io.Writer) *slog.Logger { return slog.New(slog.NewTextHandler(w, nil)) }
 
 // Lines are written in order, and Close flushes the queue.
-func TestLines(t *testing.T) {
+func TestLineWriterPreservesOrder(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var out bytes.Buffer
-		l := NewLineWriter(&out, plain)
+		l := NewLineWriter(&out, newTextLogger)
 		var want strings.Builder
 		for i := range 1000 {
 			fmt.Fprintf(l, "line %d\n", i)
@@ -35,7 +35,7 @@ func TestLines(t *testing.T) {
 func TestLinesDroppedWhenBlocked(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r, w := io.Pipe()
-		l := NewLineWriter(w, plain)
+		l := NewLineWriter(w, newTextLogger)
 		const lines = 2 * lineQueueSize
 		for range lines {
 			fmt.Fprintln(l, "x")
@@ -64,7 +64,7 @@ func TestLinesDroppedWhenBlocked(t *testing.T) {
 func TestCloseWhileBlocked(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r, w := io.Pipe()
-		l := NewLineWriter(w, plain)
+		l := NewLineWriter(w, newTextLogger)
 		fmt.Fprintln(l, "x")
 		l.Close()
 		_ = r.Close()

@@ -13,7 +13,7 @@ import (
 	"github.com/starling-db/starling/storage"
 )
 
-func TestKept(t *testing.T) {
+func TestLogBuffer(t *testing.T) {
 	c := config.Default()
 	c.Name = "n1"
 	var whole bytes.Buffer

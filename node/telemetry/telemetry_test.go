@@ -126,7 +126,7 @@ func TestProbes(t *testing.T) {
 }
 
 // Profiles expose memory contents, so they are served only if explicitly enabled.
-func TestProfilesOnlyIfAskedFor(t *testing.T) {
+func TestPprofIsOptIn(t *testing.T) {
 	for want, o := range map[int]ServerOptions{http.StatusNotFound: {}, http.StatusOK: {EnablePprof: true}} {
 		addr := serve(t, o)
 		for _, path := range []string{"/debug/pprof/", "/debug/pprof/heap", "/debug/pprof/profile?seconds=1"} {

@@ -7,7 +7,7 @@ import (
 	"github.com/starling-db/starling/internal/membership"
 )
 
-func TestTogether(t *testing.T) {
+func TestIsJoinBatchReady(t *testing.T) {
 	now := time.Unix(1000, 0)
 	for _, c := range []struct {
 		seenFor []time.Duration

@@ -13,11 +13,11 @@ import (
 	"syscall"
 )
 
-// healthy waits until the container engine reports all nodes as healthy, and then runs the health
+// awaitHealthy waits until the container engine reports all nodes as healthy, and then runs the health
 // check command on one of them.
-func (s *shipped) healthy() {
+func (s *composeFixture) awaitHealthy() {
 	s.Helper()
-	s.until("the engine finds all nodes healthy", func(context.Context) error {
+	s.eventually("the engine finds all nodes healthy", func(context.Context) error {
 		for i, id := range s.ids {
 			status, err := docker("inspect", "-f", "{{.State.Health.Status}}", id)
 			if err != nil || status != "healthy" {
@@ -31,8 +31,8 @@ func (s *shipped) healthy() {
 	}
 }
 
-// confinement holds the security settings of a container, as reported by `docker inspect`.
-type confinement struct {
+// containerSecurity holds the security settings of a container, as reported by `docker inspect`.
+type containerSecurity struct {
 	Config     struct{ User string }
 	HostConfig struct {
 		ReadonlyRootfs, Privileged   bool
@@ -40,12 +40,12 @@ type confinement struct {
 	}
 }
 
-// confined verifies that the containers are unprivileged. It checks the engine's configuration, an
+// checkUnprivileged verifies that the containers are unprivileged. It checks the engine's configuration, an
 // actual write attempt, and the process status in /proc.
-func (s *shipped) confined() {
+func (s *composeFixture) checkUnprivileged() {
 	s.Helper()
 	for i, id := range s.ids {
-		var all []confinement
+		var all []containerSecurity
 		s.must(json.Unmarshal([]byte(s.docker("inspect", id)), &all))
 		c := all[0]
 		noNew := slices.ContainsFunc(c.HostConfig.SecurityOpt, func(o string) bool { return strings.HasPrefix(o, "no-new-privileges") })
@@ -60,7 +60,7 @@ func (s *shipped) confined() {
 	if err == nil || !strings.Contains(err.Error(), "read-only file system") {
 		s.Errorf("a directory outside of the volume: %v", err)
 	}
-	pid, ok := s.process(0)
+	pid, ok := s.hostPID(0)
 	if !ok {
 		return
 	}
@@ -76,9 +76,9 @@ func (s *shipped) confined() {
 	}
 }
 
-// process returns the host PID of node i. ok is false if the process is not visible from this
+// hostPID returns the host PID of node i. ok is false if the process is not visible from this
 // machine.
-func (s *shipped) process(i int) (pid int, ok bool) {
+func (s *composeFixture) hostPID(i int) (pid int, ok bool) {
 	s.Helper()
 	if _, err := fmt.Sscan(s.docker("inspect", "-f", "{{.State.Pid}}", s.ids[i]), &pid); err != nil || pid <= 1 {
 		s.Fatalf("%s has process %d: %v", nodeName(i), pid, err)
@@ -95,25 +95,25 @@ func (s *shipped) process(i int) (pid int, ok bool) {
 }
 
 // crash sends SIGKILL directly to node i's process, and waits for the engine to restart it.
-func (s *shipped) crash(i int) {
+func (s *composeFixture) crash(i int) {
 	s.Helper()
-	pid, ok := s.process(i)
+	pid, ok := s.hostPID(i)
 	if !ok {
 		return
 	}
 	s.must(syscall.Kill(pid, syscall.SIGKILL))
-	s.until(nodeName(i)+" is started again", func(context.Context) error {
+	s.eventually(nodeName(i)+" is started again", func(context.Context) error {
 		count, err := docker("inspect", "-f", "{{.RestartCount}} {{.State.Running}}", s.ids[i])
 		if err == nil && count != "1 true" {
 			err = fmt.Errorf("restarts, and whether it runs: %s", count)
 		}
 		return err
 	})
-	s.allReady()
+	s.awaitNodesReady()
 }
 
 // stopAll stops all nodes and checks that they exit cleanly within the compose file's grace period.
-func (s *shipped) stopAll() {
+func (s *composeFixture) stopAll() {
 	s.Helper()
 	s.compose("stop")
 	for i, id := range s.ids {
@@ -121,8 +121,8 @@ func (s *shipped) stopAll() {
 	}
 }
 
-// removed tears down the cluster and checks that no containers, volumes or networks remain.
-func (s *shipped) removed() {
+// tearDown tears down the cluster and checks that no containers, volumes or networks remain.
+func (s *composeFixture) tearDown() {
 	if s.Failed() {
 		for i, id := range s.ids {
 			s.Logf("the log of %s ends:\n%s", nodeName(i), tail(id))

@@ -30,20 +30,20 @@ func TestMain(m *testing.M) {
 	os.Exit(code)
 }
 
-// phaseLimit is the timeout for each step of the compose test. It only needs to be long enough for
+// composeStepTimeout is the timeout for each step of the compose test. It only needs to be long enough for
 // a busy machine.
-const phaseLimit = 90 * time.Second
+const composeStepTimeout = 90 * time.Second
 
-// shipped is a test fixture for the compose cluster that is shipped to users. It tracks the values
+// composeFixture is a test fixture for the compose cluster that is shipped to users. It tracks the values
 // written to the cluster.
-type shipped struct {
+type composeFixture struct {
 	*testing.T
 	*project
-	ids    []string
-	binary string
-	client *client.Client
-	values map[string]string
-	began  time.Time // start of the current step
+	ids       []string
+	binary    string
+	client    *client.Client
+	values    map[string]string
+	stepStart time.Time // start of the current step
 }
 
 // TestShippedCluster starts the cluster in deploy/docker-compose.yml and uses it from the host. It
@@ -54,14 +54,14 @@ func TestShippedCluster(t *testing.T) {
 	if err := CheckEngine(t.Context()); err != nil {
 		t.Skipf("there is nothing to run containers with: %v", err)
 	}
-	s := startShipped(t)
-	s.step("started")
+	s := startComposeFixture(t)
+	s.logStep("started")
 	s.write("before", 40)
 	s.readAll("with all nodes", client.All)
-	s.step("written and read")
-	s.confined()
-	s.healthy()
-	s.step("confined and healthy")
+	s.logStep("written and read")
+	s.checkUnprivileged()
+	s.awaitHealthy()
+	s.logStep("confined and healthy")
 
 	const unplugged, killed = 3, 4
 	s.must(s.plug(unplugged, s.ids[unplugged], false))
@@ -69,26 +69,26 @@ func TestShippedCluster(t *testing.T) {
 	s.readAll("with two nodes away", client.Quorum)
 	s.write("meanwhile", 40)
 	s.readAll("written with two nodes away", client.Quorum)
-	s.hinted()
-	s.step("written and read with two nodes away")
+	s.awaitHints()
+	s.logStep("written and read with two nodes away")
 
 	s.must(s.plug(unplugged, s.ids[unplugged], true))
-	s.upAgain()
-	_, err := workload.WaitForHandoff(s.Context(), s.client, phaseLimit)
+	s.ensureUp()
+	_, err := workload.WaitForHandoff(s.Context(), s.client, composeStepTimeout)
 	s.must(err)
 	s.readOwners()
-	s.step("handed over")
+	s.logStep("handed over")
 	s.crash(1)
-	s.step("crashed")
+	s.logStep("crashed")
 
 	s.stopAll()
-	s.step("stopped")
+	s.logStep("stopped")
 	s.compose("down")
 	s.ids = nil
-	s.upAgain()
+	s.ensureUp()
 	s.readAll("after down and up", client.Quorum)
 	s.readOwners()
-	s.step("started again")
+	s.logStep("started again")
 }
 
 // TestShippedClusterWithTLS starts the cluster with deploy/docker-compose.tls.yml, and connects
@@ -103,9 +103,9 @@ func TestShippedClusterWithTLS(t *testing.T) {
 		t.Fatal(err)
 	}
 	p.files = slices.Insert(p.files, 1, filepath.Join(p.root, "deploy/docker-compose.tls.yml"))
-	s := &shipped{T: t, project: p, began: time.Now()}
+	s := &composeFixture{T: t, project: p, stepStart: time.Now()}
 	s.must(s.build())
-	t.Cleanup(s.removed)
+	t.Cleanup(s.tearDown)
 	s.ids, err = s.up()
 	s.must(err)
 	certs := t.TempDir()
@@ -114,7 +114,7 @@ func TestShippedClusterWithTLS(t *testing.T) {
 	s.must(err)
 	key := client.NewKey("greeting", "")
 	var c *client.Client
-	s.until("a value is on all owners", func(ctx context.Context) error {
+	s.eventually("a value is on all owners", func(ctx context.Context) error {
 		if c == nil {
 			if c, err = client.Open(ctx, s.ClientAddrs(), client.WithTLS(security)); err != nil {
 				return err
@@ -137,18 +137,18 @@ func TestShippedClusterWithTLS(t *testing.T) {
 	}
 }
 
-func startShipped(t *testing.T) *shipped {
+func startComposeFixture(t *testing.T) *composeFixture {
 	t.Helper()
 	p, err := newProject(t.Context(), t.TempDir(), "starling-test")
 	if err != nil {
 		t.Fatal(err)
 	}
-	s := &shipped{T: t, project: p, values: map[string]string{}, began: time.Now()}
+	s := &composeFixture{T: t, project: p, values: map[string]string{}, stepStart: time.Now()}
 	s.must(proctest.StatSources())
 	s.must(s.build())
-	s.step("built")
-	t.Cleanup(s.removed)
-	s.upAgain()
+	s.logStep("built")
+	t.Cleanup(s.tearDown)
+	s.ensureUp()
 	s.binary = s.hostBinary()
 	if s.client, err = client.Open(t.Context(), s.ClientAddrs()); err != nil {
 		t.Fatal(err)
@@ -159,7 +159,7 @@ func startShipped(t *testing.T) *shipped {
 
 // hostBinary returns the path of a starling binary that runs on the host. On Linux, it is copied
 // from the image.
-func (s *shipped) hostBinary() string {
+func (s *composeFixture) hostBinary() string {
 	s.Helper()
 	if runtime.GOOS != "linux" {
 		path, err := proctest.Binary()
@@ -171,28 +171,28 @@ func (s *shipped) hostBinary() string {
 	return path
 }
 
-// step logs the time elapsed since the previous step.
-func (s *shipped) step(done string) {
+// logStep logs the time elapsed since the previous step.
+func (s *composeFixture) logStep(done string) {
 	s.Helper()
-	s.Logf("%s: %v", done, time.Since(s.began).Round(time.Millisecond))
-	s.began = time.Now()
+	s.Logf("%s: %v", done, time.Since(s.stepStart).Round(time.Millisecond))
+	s.stepStart = time.Now()
 }
 
-func (s *shipped) must(err error) {
+func (s *composeFixture) must(err error) {
 	s.Helper()
 	if err != nil {
 		s.Fatal(err)
 	}
 }
 
-func (s *shipped) docker(args ...string) string {
+func (s *composeFixture) docker(args ...string) string {
 	s.Helper()
 	out, err := docker(args...)
 	s.must(err)
 	return out
 }
 
-func (s *shipped) compose(args ...string) string {
+func (s *composeFixture) compose(args ...string) string {
 	s.Helper()
 	out, err := s.do(args...)
 	s.must(err)
@@ -200,16 +200,16 @@ func (s *shipped) compose(args ...string) string {
 }
 
 // starling runs the binary on this machine, against all nodes.
-func (s *shipped) starling(args ...string) (string, error) {
+func (s *composeFixture) starling(args ...string) (string, error) {
 	return command(s.Context(), nil, []string{"STARLING_ADDR=" + strings.Join(s.ClientAddrs(), ",")}, s.binary, args...)
 }
 
-// until retries try until it succeeds or phaseLimit expires. Retries are needed because any single
+// eventually retries try until it succeeds or composeStepTimeout expires. Retries are needed because any single
 // request may fail while nodes stop and start.
-func (s *shipped) until(what string, try func(ctx context.Context) error) {
+func (s *composeFixture) eventually(what string, try func(ctx context.Context) error) {
 	s.Helper()
 	began := time.Now()
-	ctx, cancel := context.WithTimeout(s.Context(), phaseLimit)
+	ctx, cancel := context.WithTimeout(s.Context(), composeStepTimeout)
 	defer cancel()
 	for {
 		err := try(ctx)
@@ -220,14 +220,14 @@ func (s *shipped) until(what string, try func(ctx context.Context) error) {
 			return
 		}
 		if !workers.Sleep(ctx, pollInterval) {
-			s.Fatalf("%s: not within %v: %v", what, phaseLimit, err)
+			s.Fatalf("%s: not within %v: %v", what, composeStepTimeout, err)
 		}
 	}
 }
 
-// upAgain starts any stopped nodes, checks that existing containers are reused, and waits until all
+// ensureUp starts any stopped nodes, checks that existing containers are reused, and waits until all
 // nodes are ready.
-func (s *shipped) upAgain() {
+func (s *composeFixture) ensureUp() {
 	s.Helper()
 	ids, err := s.up()
 	s.must(err)
@@ -235,12 +235,12 @@ func (s *shipped) upAgain() {
 		s.Errorf("up made new containers: %v, and not %v", ids, s.ids)
 	}
 	s.ids = ids
-	s.allReady()
+	s.awaitNodesReady()
 }
 
-func (s *shipped) allReady() {
+func (s *composeFixture) awaitNodesReady() {
 	s.Helper()
-	s.until("all nodes take requests", func(ctx context.Context) error {
+	s.eventually("all nodes take requests", func(ctx context.Context) error {
 		var errs []error
 		for _, at := range s.nodeAddrs {
 			errs = append(errs, probe.Ready(ctx, at))

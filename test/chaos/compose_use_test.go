@@ -14,18 +14,18 @@ import (
 )
 
 // write stores new items through the client, and one through the binary.
-func (s *shipped) write(when string, n int) {
+func (s *composeFixture) write(when string, n int) {
 	s.Helper()
 	for i := range n {
 		key, value := fmt.Sprintf("%s-%d", when, i), fmt.Sprintf("value %d of %s", i, when)
-		s.until("put "+key, func(ctx context.Context) error {
+		s.eventually("put "+key, func(ctx context.Context) error {
 			_, err := s.client.Put(ctx, "default", client.NewKey(key, ""), []byte(value), client.Timeout(callTimeout))
 			return err
 		})
 		s.values[key] = value
 	}
 	key := when + "-by-hand"
-	s.until("starling put", func(context.Context) error {
+	s.eventually("starling put", func(context.Context) error {
 		_, err := s.starling("put", key, when)
 		return err
 	})
@@ -33,15 +33,15 @@ func (s *shipped) write(when string, n int) {
 }
 
 // readAll reads every item through the client, and one through the binary.
-func (s *shipped) readAll(when string, level client.Level) {
+func (s *composeFixture) readAll(when string, level client.Level) {
 	s.Helper()
-	s.until("read all, "+when, func(ctx context.Context) error {
+	s.eventually("read all, "+when, func(ctx context.Context) error {
 		for key, want := range s.values {
 			got, err := s.client.Get(ctx, "default", client.NewKey(key, ""), client.R(level), client.Timeout(callTimeout))
 			if err != nil {
 				return fmt.Errorf("get %s: %w", key, err)
 			}
-			s.same(when, key, want, got)
+			s.checkValue(when, key, want, got)
 		}
 		out, err := s.starling("get", "before-by-hand")
 		if err == nil && out != "before" {
@@ -51,9 +51,9 @@ func (s *shipped) readAll(when string, level client.Level) {
 	})
 }
 
-// same checks that every version of an item has the expected value. A retried put may have created
+// checkValue checks that every version of an item has the expected value. A retried put may have created
 // duplicate siblings.
-func (s *shipped) same(when, key, want string, got *client.Result) {
+func (s *composeFixture) checkValue(when, key, want string, got *client.Result) {
 	s.Helper()
 	if len(got.Versions) == 0 {
 		s.Fatalf("%s: %s is lost", when, key)
@@ -66,9 +66,9 @@ func (s *shipped) same(when, key, want string, got *client.Result) {
 }
 
 // readOwners reads every item from all its owners.
-func (s *shipped) readOwners() {
+func (s *composeFixture) readOwners() {
 	s.Helper()
-	ctx, cancel := context.WithTimeout(s.Context(), phaseLimit)
+	ctx, cancel := context.WithTimeout(s.Context(), composeStepTimeout)
 	defer cancel()
 	for key, want := range s.values {
 		versions, err := workload.ReadFinal(ctx, s.client, history.Key{Bucket: "default", Partition: key})
@@ -79,11 +79,11 @@ func (s *shipped) readOwners() {
 	}
 }
 
-// hinted waits until some node has hints for the two unavailable nodes. Without hints, the test
+// awaitHints waits until some node has hints for the two unavailable nodes. Without hints, the test
 // would not exercise hinted handoff.
-func (s *shipped) hinted() {
+func (s *composeFixture) awaitHints() {
 	s.Helper()
-	s.until("hints are kept", func(ctx context.Context) error {
+	s.eventually("hints are kept", func(ctx context.Context) error {
 		h, err := s.client.Hints(ctx, client.Timeout(callTimeout))
 		if err != nil {
 			return err

@@ -157,7 +157,7 @@ func startLimitedNodes(t *testing.T, image string, count int, flags []string) []
 			mustDocker(t, "rm", "--force", "--volumes", n.id)
 		})
 	}
-	ctx, cancel := context.WithTimeout(t.Context(), phaseLimit)
+	ctx, cancel := context.WithTimeout(t.Context(), composeStepTimeout)
 	defer cancel()
 	for _, n := range nodes {
 		if err := retryUntilDone(ctx, func() error { return probe.Ready(ctx, n.addrs) }); err != nil {
@@ -168,7 +168,7 @@ func startLimitedNodes(t *testing.T, image string, count int, flags []string) []
 }
 
 func createBucket(t *testing.T, nodes []limitedNode, b client.Bucket) {
-	ctx, cancel := context.WithTimeout(t.Context(), phaseLimit)
+	ctx, cancel := context.WithTimeout(t.Context(), composeStepTimeout)
 	defer cancel()
 	c, err := client.Open(ctx, []string{nodes[0].addrs.Client})
 	if err == nil {

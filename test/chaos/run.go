@@ -125,7 +125,7 @@ func Run(ctx context.Context, c Cluster, o Options) (*history.Run, []history.Vio
 		return nil, nil, err
 	}
 	line, err := lines.Start(ctx, c.ClientAddrs(), lines.Options{
-		Sessions: linearSessions, First: o.Sessions, Think: 5 * o.Think, Seed: o.Seed, Timeout: callTimeout, Tries: callAttempts, Recorder: l.Recorder(), Ended: t.add,
+		Sessions: linearSessions, First: o.Sessions, Think: 5 * o.Think, Seed: o.Seed, Timeout: callTimeout, MaxAttempts: callAttempts, Recorder: l.Recorder(), OnOpEnd: t.add,
 	})
 	if err != nil {
 		_ = l.Finish()

@@ -64,7 +64,7 @@ func TestProcesses(t *testing.T) {
 		t.Errorf("%d operations and %d items were kept of %d and %d", len(again.Ops), len(again.Finals), len(run.Ops), len(run.Finals))
 	}
 	tried, noticed := 0, 0
-	for restore := range losses(again) {
+	for restore := range injectLostWrites(again) {
 		if passed, err := Verdict(io.Discard, check.All(again)); err != nil {
 			t.Fatal(err)
 		} else if !passed {
@@ -80,10 +80,10 @@ func TestProcesses(t *testing.T) {
 	}
 }
 
-// losses removes one acknowledged write at a time from the final reads, and yields a function that
+// injectLostWrites removes one acknowledged write at a time from the final reads, and yields a function that
 // restores it. It skips items where such a write may legitimately disappear: through
 // last-write-wins, or through a write whose outcome or causal context is unknown.
-func losses(run *history.Run) iter.Seq[func()] {
+func injectLostWrites(run *history.Run) iter.Seq[func()] {
 	vague := make(map[history.Key]bool)
 	for _, op := range run.Ops {
 		if op.CoversAll || op.Kind != history.Read && op.Outcome == history.Unknown {
@@ -169,7 +169,7 @@ func TestReport(t *testing.T) {
 	}
 }
 
-func TestReadFileThatIsNone(t *testing.T) {
+func TestReadFileRejectsMissingOrInvalid(t *testing.T) {
 	if _, err := ReadFile(filepath.Join(t.TempDir(), "none")); err == nil {
 		t.Error("read a file that is not there")
 	}

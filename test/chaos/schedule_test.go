@@ -13,7 +13,7 @@ func plan(seed uint64, d time.Duration) Plan {
 	return Plan{Seed: seed, Duration: d, Nodes: 5, Kinds: allKinds, MinGap: 5 * time.Second, MaxGap: 10 * time.Second}
 }
 
-func TestScheduleIsAFunctionOfItsPlan(t *testing.T) {
+func TestScheduleIsDeterministic(t *testing.T) {
 	a, b := Schedule(plan(1, 10*time.Minute)), Schedule(plan(1, 10*time.Minute))
 	if !reflect.DeepEqual(a, b) {
 		t.Error("two schedules of one plan differ")
@@ -43,7 +43,7 @@ func TestSchedule(t *testing.T) {
 			if e.Index != i || e.For < minFaultDuration || e.At+e.For > p.Duration {
 				t.Errorf("seed %d: fault %d, %v: number %d, lasts %v of %v", seed, i, e, e.Index, e.For, p.Duration)
 			}
-			checkAim(t, seed, e, busy)
+			checkFaultTargets(t, seed, e, busy)
 		}
 		for _, k := range allKinds {
 			if count[k] < len(events)/len(allKinds) {
@@ -53,7 +53,7 @@ func TestSchedule(t *testing.T) {
 	}
 }
 
-func checkAim(t *testing.T, seed uint64, e Event, busy map[int]time.Duration) {
+func checkFaultTargets(t *testing.T, seed uint64, e Event, busy map[int]time.Duration) {
 	t.Helper()
 	links := make(map[Link]bool)
 	for _, l := range e.Links {
@@ -84,7 +84,7 @@ func checkAim(t *testing.T, seed uint64, e Event, busy map[int]time.Duration) {
 	}
 }
 
-func TestScheduleOfNothing(t *testing.T) {
+func TestEmptySchedule(t *testing.T) {
 	if events := Schedule(plan(1, time.Second)); len(events) != 0 {
 		t.Errorf("%d faults in a second", len(events))
 	}
@@ -114,7 +114,7 @@ func TestEventString(t *testing.T) {
 
 // Faults that corrupt disks must be at least corruptionGap apart, so that at most one replica of an
 // item is corrupt at a time. Every kind of fault must still get its share of the schedule.
-func TestSpoiledDisksKeepApart(t *testing.T) {
+func TestCorruptionFaultsDoNotOverlap(t *testing.T) {
 	for seed := range uint64(200) {
 		p := plan(seed, 10*time.Minute)
 		p.Kinds = append(slices.Clone(allKinds), DiskRollback, BitRot)

@@ -14,8 +14,8 @@ import (
 	"github.com/starling-db/starling/test/long"
 )
 
-// TestAccepts checks that histories of a correct store produce no violations.
-func TestAccepts(t *testing.T) {
+// TestAcceptsValidHistories checks that histories of a correct store produce no violations.
+func TestAcceptsValidHistories(t *testing.T) {
 	var total [3]int
 	for seed := range uint64(60) {
 		for _, policy := range []history.Policy{history.Siblings, history.LWW} {
@@ -48,16 +48,16 @@ var edits = []struct {
 	edit       func(e *editor) bool
 }{
 	{"read returns an unwritten value", history.Siblings, "phantom", 100, func(e *editor) bool {
-		r := e.read(func(r *history.Op) bool { return len(r.Versions) > 0 })
+		r := e.pickRead(func(r *history.Op) bool { return len(r.Versions) > 0 })
 		r.Versions[0].Value += "?"
 		return true
 	}},
 	{"read returns a refused write", history.Siblings, "phantom", 100, func(e *editor) bool {
-		w := e.op(func(op *history.Op) bool { return op.Outcome == history.Refused && op.Kind == history.Put })
+		w := e.pickOp(func(op *history.Op) bool { return op.Outcome == history.Refused && op.Kind == history.Put })
 		if w == nil {
 			return false
 		}
-		r := e.read(func(r *history.Op) bool { return r.Key == w.Key && r.Start > w.End })
+		r := e.pickRead(func(r *history.Op) bool { return r.Key == w.Key && r.Start > w.End })
 		if r == nil {
 			return false
 		}
@@ -65,35 +65,35 @@ var edits = []struct {
 		return true
 	}},
 	{"covered version in the final state", history.Siblings, "siblings", 100, func(e *editor) bool {
-		w := e.op(func(op *history.Op) bool { return len(op.Saw) > 0 && op.Outcome == history.Done })
-		e.final(w.Key, func(vs []history.Version) []history.Version { return append(vs, e.version(w.Saw[0])) })
+		w := e.pickOp(func(op *history.Op) bool { return len(op.Saw) > 0 && op.Outcome == history.Done })
+		e.editFinalState(w.Key, func(vs []history.Version) []history.Version { return append(vs, e.version(w.Saw[0])) })
 		return true
 	}},
 	{"deleted version is resurrected", history.Siblings, "deleted", 100, func(e *editor) bool {
-		d := e.op(func(op *history.Op) bool {
+		d := e.pickOp(func(op *history.Op) bool {
 			return op.Kind == history.Delete && len(op.Saw) > 0 && op.Outcome == history.Done
 		})
 		if d == nil || e.version(d.Saw[0]).Tombstone {
 			return false
 		}
-		e.final(d.Key, func([]history.Version) []history.Version { return []history.Version{e.version(d.Saw[0])} })
+		e.editFinalState(d.Key, func([]history.Version) []history.Version { return []history.Version{e.version(d.Saw[0])} })
 		return true
 	}},
 	{"deleted version is resurrected", history.LWW, "deleted", 100, func(e *editor) bool {
-		d := e.op(func(op *history.Op) bool {
+		d := e.pickOp(func(op *history.Op) bool {
 			return op.Kind == history.Delete && len(op.Saw) > 0 && op.Outcome == history.Done
 		})
 		if d == nil || e.version(d.Saw[0]).Tombstone {
 			return false
 		}
-		e.final(d.Key, func([]history.Version) []history.Version { return []history.Version{e.version(d.Saw[0])} })
+		e.editFinalState(d.Key, func([]history.Version) []history.Version { return []history.Version{e.version(d.Saw[0])} })
 		return true
 	}},
 	{"an acknowledged write is lost", history.Siblings, "durable", 60, func(e *editor) bool {
 		lost := false
-		e.final(e.key(), func(vs []history.Version) []history.Version {
+		e.editFinalState(e.pickKey(), func(vs []history.Version) []history.Version {
 			return slices.DeleteFunc(slices.Clone(vs), func(v history.Version) bool {
-				w := e.op(func(op *history.Op) bool { return op.Write == v.Write })
+				w := e.pickOp(func(op *history.Op) bool { return op.Write == v.Write })
 				gone := w != nil && w.Outcome == history.Done && !v.Tombstone
 				lost = lost || gone
 				return gone
@@ -101,16 +101,16 @@ var edits = []struct {
 		})
 		return lost
 	}},
-	{"a strict read is stale", history.Siblings, "session", 90, stale(false)},
-	{"a strict read is stale", history.Siblings, "siblings", 100, stale(false)},
-	{"a strict read is stale", history.LWW, "session", 100, stale(false)},
-	{"a read of a register is stale", history.Siblings, "linear", 60, stale(true)},
-	{"a read of a register is stale", history.LWW, "linear", 100, stale(true)},
+	{"a strict read is stale", history.Siblings, "session", 90, makeReadStale(false)},
+	{"a strict read is stale", history.Siblings, "siblings", 100, makeReadStale(false)},
+	{"a strict read is stale", history.LWW, "session", 100, makeReadStale(false)},
+	{"a read of a register is stale", history.Siblings, "linear", 60, makeReadStale(true)},
+	{"a read of a register is stale", history.LWW, "linear", 100, makeReadStale(true)},
 	{"a read of a register finds nothing", history.Siblings, "session", 100, func(e *editor) bool {
-		w := e.op(func(op *history.Op) bool {
+		w := e.pickOp(func(op *history.Op) bool {
 			return onRegister(op) && op.Kind == history.Put && op.Outcome == history.Done
 		})
-		r := e.read(func(r *history.Op) bool { return onRegister(r) && r.Start > w.End })
+		r := e.pickRead(func(r *history.Op) bool { return onRegister(r) && r.Start > w.End })
 		if r == nil {
 			return false
 		}
@@ -118,12 +118,12 @@ var edits = []struct {
 		return true
 	}},
 	{"older version wins", history.LWW, "lww", 100, func(e *editor) bool {
-		k, older := e.key(), false
-		e.final(k, func(vs []history.Version) []history.Version {
+		k, older := e.pickKey(), false
+		e.editFinalState(k, func(vs []history.Version) []history.Version {
 			if len(vs) != 1 || !e.acknowledged(vs[0].Write) {
 				return vs
 			}
-			w := e.op(func(op *history.Op) bool {
+			w := e.pickOp(func(op *history.Op) bool {
 				v, known := e.versions[op.Write]
 				return known && op.Key == k && v.Dot.Compare(vs[0].Dot) < 0
 			})
@@ -136,10 +136,10 @@ var edits = []struct {
 		return older
 	}},
 	{"write has a lower dot than its context", history.LWW, "lww", 100, func(e *editor) bool {
-		w := e.op(func(op *history.Op) bool {
+		w := e.pickOp(func(op *history.Op) bool {
 			return len(op.Saw) > 1 && op.Outcome == history.Done || len(op.Saw) == 1 && op.Attempts == 1 && op.Outcome == history.Done
 		})
-		if x := e.op(func(op *history.Op) bool { return op.Write == w.Saw[0] }); x.Attempts > 1 {
+		if x := e.pickOp(func(op *history.Op) bool { return op.Write == w.Saw[0] }); x.Attempts > 1 {
 			return false
 		}
 		w.Dot = causal.Dot{Actor: 1, HLC: 1}
@@ -152,20 +152,20 @@ var edits = []struct {
 	}},
 }
 
-// stale makes a strict read return the predecessor of a write that was already acknowledged.
-func stale(register bool) func(e *editor) bool {
+// makeReadStale makes a strict read return the predecessor of a write that was already acknowledged.
+func makeReadStale(register bool) func(e *editor) bool {
 	return func(e *editor) bool {
-		r := e.read(func(r *history.Op) bool {
+		r := e.pickRead(func(r *history.Op) bool {
 			if len(r.Versions) != 1 || register != onRegister(r) {
 				return false
 			}
-			w := e.op(func(op *history.Op) bool { return op.Write == r.Versions[0].Write })
+			w := e.pickOp(func(op *history.Op) bool { return op.Write == r.Versions[0].Write })
 			return w.Outcome == history.Done && w.End < r.Start && len(w.Saw) > 0
 		})
 		if r == nil {
 			return false
 		}
-		w := e.op(func(op *history.Op) bool { return op.Write == r.Versions[0].Write })
+		w := e.pickOp(func(op *history.Op) bool { return op.Write == r.Versions[0].Write })
 		r.Versions = []history.Version{e.version(w.Saw[0])}
 		return true
 	}
@@ -199,7 +199,7 @@ func (e *editor) acknowledged(id history.WriteID) bool {
 	return slices.ContainsFunc(e.run.Ops, func(op history.Op) bool { return op.Write == id && op.Outcome == history.Done })
 }
 
-func (e *editor) op(is func(op *history.Op) bool) *history.Op {
+func (e *editor) pickOp(is func(pickOp *history.Op) bool) *history.Op {
 	from := e.rng.IntN(len(e.run.Ops))
 	for i := range e.run.Ops {
 		if op := &e.run.Ops[(from+i)%len(e.run.Ops)]; is(op) {
@@ -209,14 +209,14 @@ func (e *editor) op(is func(op *history.Op) bool) *history.Op {
 	return nil
 }
 
-func (e *editor) read(is func(op *history.Op) bool) *history.Op {
-	return e.op(func(op *history.Op) bool { return op.Kind == history.Read && is(op) })
+func (e *editor) pickRead(is func(op *history.Op) bool) *history.Op {
+	return e.pickOp(func(op *history.Op) bool { return op.Kind == history.Read && is(op) })
 }
 
-func (e *editor) key() history.Key { return e.run.Finals[e.rng.IntN(len(e.run.Finals))].Key }
+func (e *editor) pickKey() history.Key { return e.run.Finals[e.rng.IntN(len(e.run.Finals))].Key }
 
-// final changes an item's versions in the final read and in all copies.
-func (e *editor) final(k history.Key, change func([]history.Version) []history.Version) {
+// editFinalState changes an item's versions in the final read and in all copies.
+func (e *editor) editFinalState(k history.Key, change func([]history.Version) []history.Version) {
 	i := slices.IndexFunc(e.run.Finals, func(f history.Final) bool { return f.Key == k })
 	f := &e.run.Finals[i]
 	all := change(slices.Clone(f.Copies[0].Versions))
@@ -229,8 +229,8 @@ func (e *editor) final(k history.Key, change func([]history.Version) []history.V
 	}
 }
 
-// TestEdits checks that each injected violation is reported by the checker of that guarantee.
-func TestEdits(t *testing.T) {
+// TestDetectsInjectedViolations checks that each injected violation is reported by the checker of that guarantee.
+func TestDetectsInjectedViolations(t *testing.T) {
 	for _, edit := range edits {
 		t.Run(fmt.Sprintf("%s/%s/%s", edit.checker, edit.name, edit.policy), func(t *testing.T) {
 			broken, caught := 0, 0
@@ -252,8 +252,8 @@ func TestEdits(t *testing.T) {
 	}
 }
 
-// TestLong checks a long history of one item, which is feasible only if the checkers scale well.
-func TestLong(t *testing.T) {
+// TestLongHistory checks a long history of one item, which is feasible only if the checkers scale well.
+func TestLongHistory(t *testing.T) {
 	long.Test(t)
 	for _, policy := range []history.Policy{history.Siblings, history.LWW} {
 		s := historytest.New(policy)

@@ -47,8 +47,8 @@ func TestStaleReadsDuringOwnerChanges(t *testing.T) {
 		t.Run(c.name, func(t *testing.T) {
 			s := historytest.New(history.Siblings)
 			s.Put("a").Quorum = 3
-			place(s.Delete("d", "a"), c.w, c.writeAt)
-			place(s.Read("a"), c.r, c.readAt)
+			setQuorumAndTime(s.Delete("d", "a"), c.w, c.writeAt)
+			setQuorumAndTime(s.Read("a"), c.r, c.readAt)
 			run := withOwnerChange(s, c.partition)
 			run.Buckets[historytest.Key.Bucket] = history.Bucket{Policy: history.Siblings, N: 3, R: c.defaults[0], W: c.defaults[1]}
 			var want []string
@@ -82,8 +82,8 @@ func TestMonotonicReadsDuringOwnerChanges(t *testing.T) {
 				s := historytest.New(policy)
 				s.Put("a")
 				s.Put("b", "a").Outcome = history.Unknown
-				place(s.Read("b"), c.first, c.firstAt)
-				place(s.Read("a"), c.second, c.secondAt)
+				setQuorumAndTime(s.Read("b"), c.first, c.firstAt)
+				setQuorumAndTime(s.Read("a"), c.second, c.secondAt)
 				run := withOwnerChange(s, "register")
 				for i := range run.Ops {
 					run.Ops[i].Key.Partition = "register"
@@ -94,7 +94,7 @@ func TestMonotonicReadsDuringOwnerChanges(t *testing.T) {
 	}
 }
 
-func place(op *history.Op, quorum int, second time.Duration) {
+func setQuorumAndTime(op *history.Op, quorum int, second time.Duration) {
 	op.Quorum, op.Start, op.End = quorum, second*time.Second, (second+1)*time.Second
 }
 

@@ -14,10 +14,10 @@ import (
 // batchItems is large enough that every node coordinates some items of a batch.
 const batchItems = 100
 
-// tryBatches puts, deletes and reads items in batches with this tree's client. The requests involve
+// checkBatches puts, deletes and reads items in batches with this tree's client. The requests involve
 // all owners, so they fail if a node is sent a peer request that its release lacks. Failed requests
 // are retried with new keys, but a wrong result fails the test at once.
-func tryBatches(t *testing.T, c *proctest.Cluster, name string) {
+func checkBatches(t *testing.T, c *proctest.Cluster, name string) {
 	t.Helper()
 	cl, attempt := c.Client(), 0
 	var err error

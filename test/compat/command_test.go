@@ -10,14 +10,14 @@ import (
 	"github.com/starling-db/starling/internal/spawn"
 )
 
-// answer is the exit code and output of a command.
-type answer struct {
+// commandResult is the exit code and output of a command.
+type commandResult struct {
 	code           int
 	stdout, stderr string
 }
 
-// command runs binary with args against the node at addr, and waits for it to exit.
-func command(t testing.TB, binary, addr string, args ...string) answer {
+// runCommand runs binary with args against the node at addr, and waits for it to exit.
+func runCommand(t testing.TB, binary, addr string, args ...string) commandResult {
 	t.Helper()
 	cmd := exec.Command(binary, args...)
 	cmd.Env = append(spawn.ServerEnviron(), "STARLING_ADDR="+addr)
@@ -27,5 +27,5 @@ func command(t testing.TB, binary, addr string, args ...string) answer {
 		t.Fatal(err)
 	}
 	_ = cmd.Wait() // the exit code reports any failure
-	return answer{cmd.ProcessState.ExitCode(), stdout.String(), stderr.String()}
+	return commandResult{cmd.ProcessState.ExitCode(), stdout.String(), stderr.String()}
 }

@@ -22,7 +22,7 @@ func TestDataTypesNeedThisVersion(t *testing.T) {
 			t.Fatal(err)
 		}
 		c := proctest.New(t, proctest.Options{Name: "types", Nodes: 2, Binary: earlier.starling})
-		run := func(args ...string) answer { return command(t, present, c.Node(0).Client, args...) }
+		run := func(args ...string) commandResult { return runCommand(t, present, c.Node(0).Client, args...) }
 		for i := range 2 {
 			for _, policy := range []string{"counter", "merge"} {
 				if got := run("bucket", "create", policy, "--conflict", policy); !strings.Contains(got.stderr, "upgrade") {
@@ -38,12 +38,12 @@ func TestDataTypesNeedThisVersion(t *testing.T) {
 			return run("bucket", "create", "counters", "--conflict", "counter").code == 0
 		})
 		run("counter", "add", "visits", "7")
-		got := command(t, earlier.starling, c.Node(0).Client, "get", "visits", "-b", "counters")
+		got := runCommand(t, earlier.starling, c.Node(0).Client, "get", "visits", "-b", "counters")
 		if strings.TrimSpace(got.stdout) != "7" {
 			t.Errorf("%v: the earlier CLI reads %+v, want 7", r, got)
 		}
 		c.Terminate(proctest.WaitTimeout, c.All()...)
-		if got := command(t, earlier.starling, "", c.Node(1).Process.Args...); got.code != 1 {
+		if got := runCommand(t, earlier.starling, "", c.Node(1).Process.Args...); got.code != 1 {
 			t.Errorf("%v: the earlier release did not refuse the directory: %+v", r, got)
 		}
 	}

@@ -14,15 +14,15 @@ import (
 	"github.com/starling-db/starling/test/proctest"
 )
 
-// TestBackAndForth downgrades a node to an earlier release and upgrades it again. The earlier
+// TestDowngradeAndUpgrade downgrades a node to an earlier release and upgrades it again. The earlier
 // release must accept writes and read all values, including those in blob files (value separation),
 // although it never creates such files itself.
-func TestBackAndForth(t *testing.T) {
+func TestDowngradeAndUpgrade(t *testing.T) {
 	long.Test(t)
-	release.Each(t, backAndForth)
+	release.Each(t, downgradeAndUpgrade)
 }
 
-func backAndForth(t *testing.T, r release.Release) {
+func downgradeAndUpgrade(t *testing.T, r release.Release) {
 	earlier := earlierRelease(t, r)
 	c := proctest.New(t, proctest.Options{Name: "back", Nodes: 1})
 	node, present := c.Node(0), c.Node(0).Process.Binary

@@ -26,7 +26,7 @@ func TestEmbedderCompiles(t *testing.T) {
 // TestEmbedderCompilesInRelease fails if the program has been adapted to an incompatible change.
 func TestEmbedderCompilesInRelease(t *testing.T) {
 	long.Test(t)
-	release.Second.Need(t, root)
+	release.Second.RequireCommit(t, root)
 	sources := filepath.Join(t.TempDir(), "sources")
 	if err := release.Second.Export(root, sources, embedder); err != nil {
 		t.Fatal(err)

@@ -39,7 +39,7 @@ func TestBucketIndexAndEarlierRelease(t *testing.T) {
 	args := newArchive(t, earlier)
 	c := proctest.New(t, proctest.Options{Name: "index", Nodes: 1, Args: args})
 	present := c.Node(0).Process.Binary
-	n := &archivingNode{t: t, c: c, place: args[1], key: args[3], want: make(map[string]map[string][]byte)}
+	n := &archivingNode{t: t, c: c, archiveDir: args[1], key: args[3], want: make(map[string]map[string][]byte)}
 	for bucket := range valueSizes {
 		n.run(present, "bucket", "create", bucket)
 		n.want[bucket] = make(map[string][]byte)
@@ -60,25 +60,25 @@ func TestBucketIndexAndEarlierRelease(t *testing.T) {
 	n.switchTo(earlier)
 	n.watch(earlier, "small", from)
 	copied := t.TempDir()
-	n.run(earlier, "backup", "copy", n.place, copied, "--key", n.key)
+	n.run(earlier, "backup", "copy", n.archiveDir, copied, "--key", n.key)
 	n.run(earlier, "backup", "verify", copied, "--key", n.key, "--data", "100%")
-	n.run(earlier, "backup", "prune", n.place, "--key", n.key, "--apply")
+	n.run(earlier, "backup", "prune", n.archiveDir, "--key", n.key, "--apply")
 	n.restore(earlier, "-earlier")
 
 	n.switchTo(present)
 	n.restore(present, "-present")
 	for _, binary := range []string{earlier, present} {
-		n.run(binary, "backup", "verify", n.place, "--key", n.key, "--data", "100%")
+		n.run(binary, "backup", "verify", n.archiveDir, "--key", n.key, "--data", "100%")
 	}
 }
 
 // archivingNode is a cluster of one node with an archive in a directory.
 type archivingNode struct {
-	t          *testing.T
-	c          *proctest.Cluster
-	place, key string
-	want       map[string]map[string][]byte // by bucket and key
-	writes     int
+	t               *testing.T
+	c               *proctest.Cluster
+	archiveDir, key string
+	want            map[string]map[string][]byte // by bucket and key
+	writes          int
 }
 
 func (n *archivingNode) must(err error) {
@@ -90,7 +90,7 @@ func (n *archivingNode) must(err error) {
 
 func (n *archivingNode) run(binary string, args ...string) {
 	n.t.Helper()
-	if got := command(n.t, binary, n.c.Node(0).Client, args...); got.code != 0 {
+	if got := runCommand(n.t, binary, n.c.Node(0).Client, args...); got.code != 0 {
 		n.t.Fatalf("%s %q: exit %d: %s%s", binary, args, got.code, got.stdout, got.stderr)
 	}
 }
@@ -102,7 +102,7 @@ func (n *archivingNode) glob(elements ...string) []string {
 }
 
 func (n *archivingNode) objects(kind string) []string {
-	return n.glob(n.place, "*", kind, "*", "*", "[0-9]*")
+	return n.glob(n.archiveDir, "*", kind, "*", "*", "[0-9]*")
 }
 
 func (n *archivingNode) spooled(suffix string) []string {
@@ -126,12 +126,12 @@ func (n *archivingNode) write(prefix string) {
 // pending log segments. The returned function makes the archive reachable again.
 func (n *archivingNode) spoolBacklog(segments int) (reconnect func()) {
 	away := filepath.Join(n.t.TempDir(), "away")
-	n.must(errors.Join(os.Rename(n.place, away), os.WriteFile(n.place, nil, 0o600)))
+	n.must(errors.Join(os.Rename(n.archiveDir, away), os.WriteFile(n.archiveDir, nil, 0o600)))
 	n.c.Within(2*proctest.WaitTimeout, "log segments wait in the spool", func() bool {
 		n.write("logged")
 		return len(n.spooled(".slice")) >= segments
 	})
-	return func() { n.must(errors.Join(os.Remove(n.place), os.Rename(away, n.place))) }
+	return func() { n.must(errors.Join(os.Remove(n.archiveDir), os.Rename(away, n.archiveDir))) }
 }
 
 // awaitUpload waits until the archive has every write.
@@ -157,9 +157,9 @@ func (n *archivingNode) archiveKey() archive.Key {
 
 // store returns the cluster's folder of the archive.
 func (n *archivingNode) store() *store.Store {
-	s, err := store.Open(n.place, store.Options{})
+	s, err := store.Open(n.archiveDir, store.Options{})
 	n.must(err)
-	return s.Sub(filepath.Base(filepath.Dir(n.glob(n.place, "*", "log")[0])))
+	return s.Sub(filepath.Base(filepath.Dir(n.glob(n.archiveDir, "*", "log")[0])))
 }
 
 // hasStripes reports whether any log object is striped, which is the case if its header lists

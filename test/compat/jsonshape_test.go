@@ -25,9 +25,9 @@ type field struct {
 	values []string
 }
 
-// steady lists the suffixes of the paths whose values are determined by the command line and that
+// stablePathSuffixes lists the suffixes of the paths whose values are determined by the command line and that
 // programs rely on. All other values may differ between runs.
-var steady = []string{
+var stablePathSuffixes = []string{
 	".bucket", ".conflict", ".durability", ".error.code", ".error.exit", ".error.op", ".error.reason", ".found", ".kind", ".mode",
 	".name", ".partition_key", ".r", ".siblings", ".sort_key", ".token", ".ttl_ms", ".value", ".w",
 }
@@ -52,37 +52,37 @@ func shapeOf(text string) (shape, error) {
 func (s shape) add(path string, what any) {
 	switch what := what.(type) {
 	case map[string]any:
-		s.note(path, "object", "")
+		s.addField(path, "object", "")
 		for name, inner := range what {
 			s.add(path+"."+name, inner)
 		}
 	case []any:
-		s.note(path, "array", "")
+		s.addField(path, "array", "")
 		for _, inner := range what {
 			s.add(path+"[]", inner)
 		}
 	case string:
-		s.note(path, "string", strconv.Quote(what))
+		s.addField(path, "string", strconv.Quote(what))
 	case json.Number:
-		s.note(path, "number", what.String())
+		s.addField(path, "number", what.String())
 	case bool:
-		s.note(path, "boolean", strconv.FormatBool(what))
+		s.addField(path, "boolean", strconv.FormatBool(what))
 	default:
-		s.note(path, "null", "")
+		s.addField(path, "null", "")
 	}
 }
 
-func (s shape) note(path, kind, value string) {
+func (s shape) addField(path, kind, value string) {
 	f := s[path]
-	f.kinds = with(f.kinds, kind)
+	f.kinds = insertSorted(f.kinds, kind)
 	if value != "" {
-		f.values = with(f.values, value)
+		f.values = insertSorted(f.values, value)
 	}
 	s[path] = f
 }
 
-// with inserts word into a sorted list unless it is already present.
-func with(list []string, word string) []string {
+// insertSorted inserts word into a sorted list unless it is already present.
+func insertSorted(list []string, word string) []string {
 	at, there := slices.BinarySearch(list, word)
 	if there {
 		return list
@@ -90,9 +90,9 @@ func with(list []string, word string) []string {
 	return slices.Insert(list, at, word)
 }
 
-// common intersects the shapes from two runs of a command. It keeps the paths that occur in both,
+// intersectShapes intersects the shapes from two runs of a command. It keeps the paths that occur in both,
 // with the types from either. It keeps a value only if both have it and its path is in steady.
-func common(a, b shape) shape {
+func intersectShapes(a, b shape) shape {
 	both := shape{}
 	for path, f := range a {
 		g, ok := b[path]
@@ -101,44 +101,44 @@ func common(a, b shape) shape {
 		}
 		kinds := slices.Clone(f.kinds)
 		for _, kind := range g.kinds {
-			kinds = with(kinds, kind)
+			kinds = insertSorted(kinds, kind)
 		}
 		both[path] = field{kinds: kinds}
-		if slices.ContainsFunc(steady, func(end string) bool { return strings.HasSuffix(path, end) }) {
+		if slices.ContainsFunc(stablePathSuffixes, func(end string) bool { return strings.HasSuffix(path, end) }) {
 			both[path] = field{kinds, slices.DeleteFunc(slices.Clone(f.values), func(v string) bool { return !slices.Contains(g.values, v) })}
 		}
 	}
 	return both
 }
 
-// broken returns the incompatible changes from s to by: removed paths, changed types and missing
+// breakingChanges returns the incompatible changes from s to by: removed paths, changed types and missing
 // values. Additions are compatible.
-func (s shape) broken(by shape) (faults []string) {
+func (s shape) breakingChanges(by shape) (faults []string) {
 	for _, path := range slices.Sorted(maps.Keys(s)) {
 		want, got := s[path], by[path]
 		switch {
 		case len(got.kinds) == 0:
 			faults = append(faults, fmt.Sprintf("%q is gone", path))
-		case !fits(got.kinds, want.kinds):
+		case !kindsCompatible(got.kinds, want.kinds):
 			faults = append(faults, fmt.Sprintf("%q is %s, and was %s", path, got.kinds, want.kinds))
-		case !within(want.values, got.values):
+		case !isSubset(want.values, got.values):
 			faults = append(faults, fmt.Sprintf("%q is %s, and was %s", path, got.values, want.values))
 		}
 	}
 	return faults
 }
 
-// fits reports whether a program that expects the JSON types in want can read those in got. null
+// kindsCompatible reports whether a program that expects the JSON types in want can read those in got. null
 // means that a value is currently unknown: it may occur alongside other types, but must not replace
 // all of them. If want has only null, any type is compatible.
-func fits(got, want []string) bool {
+func kindsCompatible(got, want []string) bool {
 	isNull := func(kind string) bool { return kind == "null" }
 	got, want = slices.DeleteFunc(slices.Clone(got), isNull), slices.DeleteFunc(slices.Clone(want), isNull)
-	return len(want) == 0 || len(got) > 0 && within(got, want)
+	return len(want) == 0 || len(got) > 0 && isSubset(got, want)
 }
 
-// within reports whether words is a subset of list.
-func within(words, list []string) bool {
+// isSubset reports whether words is a subset of list.
+func isSubset(words, list []string) bool {
 	return !slices.ContainsFunc(words, func(word string) bool { return !slices.Contains(list, word) })
 }
 
@@ -170,7 +170,7 @@ func TestShape(t *testing.T) {
 		}
 		return s
 	}
-	golden := common(must(`{"name": "a b", "sizes": [1, 2], "at": 17, "late": 1}`), must(`{"name": "a b", "sizes": [1, 2], "at": 18}`))
+	golden := intersectShapes(must(`{"name": "a b", "sizes": [1, 2], "at": 17, "late": 1}`), must(`{"name": "a b", "sizes": [1, 2], "at": 18}`))
 	for _, c := range []struct{ name, now, fault string }{
 		{"the same", `{"name": "a b", "sizes": [1, 2], "at": 17}`, ""},
 		{"another value that is not steady", `{"name": "a b", "sizes": [1], "at": 99}`, ""},
@@ -189,7 +189,7 @@ func TestShape(t *testing.T) {
 				t.Fatal(err)
 			}
 		}
-		faults := written.broken(must(c.now))
+		faults := written.breakingChanges(must(c.now))
 		if c.fault == "" && len(faults) > 0 || c.fault != "" && !slices.Contains(faults, c.fault) {
 			t.Errorf("%s: %q, want %q", c.name, faults, c.fault)
 		}

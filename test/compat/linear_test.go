@@ -22,7 +22,7 @@ func TestLinearNeedsThisVersion(t *testing.T) {
 		t.Fatal(err)
 	}
 	c := proctest.New(t, proctest.Options{Name: "linear", Nodes: 2, Binary: earlier.starling})
-	run := func(args ...string) answer { return command(t, present, c.Node(0).Client, args...) }
+	run := func(args ...string) commandResult { return runCommand(t, present, c.Node(0).Client, args...) }
 	restart := func(i int, binary string) {
 		c.Terminate(proctest.WaitTimeout, i)
 		c.Node(i).Process.Binary = binary
@@ -46,12 +46,12 @@ func TestLinearNeedsThisVersion(t *testing.T) {
 	}
 	last := c.Node(1)
 	c.Terminate(proctest.WaitTimeout, 1)
-	if got := command(t, earlier.starling, "", last.Process.Args...); got.code != 1 || !strings.Contains(got.stderr, "has format 2") {
+	if got := runCommand(t, earlier.starling, "", last.Process.Args...); got.code != 1 || !strings.Contains(got.stderr, "has format 2") {
 		t.Errorf("the earlier release starts on the directory: exit %d: %s", got.code, got.stderr)
 	}
 	c.Restart(1)
 	c.WaitReady()
-	if got := command(t, present, last.Client, "get", "greeting"); got.stdout != "hello" {
+	if got := runCommand(t, present, last.Client, "get", "greeting"); got.stdout != "hello" {
 		t.Errorf("then this version shows %q: %s", got.stdout, got.stderr)
 	}
 }

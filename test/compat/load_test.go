@@ -22,8 +22,8 @@ import (
 
 // The number of operations that each workload must complete at each stage of a test.
 const (
-	enough       = 400
-	enoughLinear = 100
+	minOpsPerStage       = 400
+	minLinearOpsPerStage = 100
 )
 
 // loads holds the running workloads of one version. linear is nil if linearizable buckets are not
@@ -42,9 +42,9 @@ func startLoads(t *testing.T, c *proctest.Cluster, p programs) loads {
 // await waits until every workload has made progress.
 func (l loads) await(t *testing.T) {
 	t.Helper()
-	l.plain.await(t, enough)
+	l.plain.await(t, minOpsPerStage)
 	if l.linear != nil {
-		l.linear.await(t, enoughLinear)
+		l.linear.await(t, minLinearOpsPerStage)
 	}
 }
 
@@ -81,9 +81,9 @@ type load struct {
 	stdin io.Closer
 	file  string
 
-	done   atomic.Int64  // operations that succeeded
-	over   chan struct{} // closed when stdout ends; faults may be read after that
-	faults []string      // output lines that report failures
+	numSucceeded atomic.Int64  // operations that succeeded
+	stdoutClosed chan struct{} // closed when stdout ends; faults may be read after that
+	failureLines []string      // output lines that report failures
 }
 
 // startLoad starts a workload process against the cluster. It runs until finish is called.
@@ -93,7 +93,7 @@ func startLoad(t *testing.T, c *proctest.Cluster, binary string) *load {
 	for i := range c.Size() {
 		addrs = append(addrs, c.Node(i).Client)
 	}
-	l := &load{c: c, file: filepath.Join(t.TempDir(), "history"), over: make(chan struct{})}
+	l := &load{c: c, file: filepath.Join(t.TempDir(), "history"), stdoutClosed: make(chan struct{})}
 	l.cmd = exec.Command(binary, "-addrs", strings.Join(addrs, ","), "-history", l.file)
 	l.cmd.Stderr = t.Output()
 	stdin, err := l.cmd.StdinPipe()
@@ -108,10 +108,10 @@ func startLoad(t *testing.T, c *proctest.Cluster, binary string) *load {
 		t.Fatal(err)
 	}
 	l.stdin = stdin
-	go l.listen(stdout) // returns when the process exits
+	go l.readStdout(stdout) // returns when the process exits
 	t.Cleanup(func() {
 		_ = l.cmd.Process.Kill() // fails only if the process has already exited
-		<-l.over
+		<-l.stdoutClosed
 		if t.Failed() {
 			l.report(t.Logf)
 		}
@@ -119,13 +119,13 @@ func startLoad(t *testing.T, c *proctest.Cluster, binary string) *load {
 	return l
 }
 
-func (l *load) listen(stdout io.Reader) {
-	defer close(l.over)
+func (l *load) readStdout(stdout io.Reader) {
+	defer close(l.stdoutClosed)
 	for lines := bufio.NewScanner(stdout); lines.Scan(); {
 		if lines.Text() == "done" {
-			l.done.Add(1)
+			l.numSucceeded.Add(1)
 		} else {
-			l.faults = append(l.faults, lines.Text())
+			l.failureLines = append(l.failureLines, lines.Text())
 		}
 	}
 }
@@ -133,24 +133,24 @@ func (l *load) listen(stdout io.Reader) {
 // await waits until the given number of additional operations have succeeded.
 func (l *load) await(t *testing.T, more int64) {
 	t.Helper()
-	until := l.done.Load() + more
+	until := l.numSucceeded.Load() + more
 	l.c.Within(proctest.WaitTimeout, "the load goes on", func() bool {
 		select {
-		case <-l.over:
+		case <-l.stdoutClosed:
 			t.Fatal("the load has ended by itself")
 		default:
 		}
-		return l.done.Load() >= until
+		return l.numSucceeded.Load() >= until
 	})
 }
 
 // report passes the workload's first failures to say. The process must have exited.
 func (l *load) report(say func(format string, args ...any)) {
 	const most = 20
-	for _, fault := range l.faults[:min(len(l.faults), most)] {
+	for _, fault := range l.failureLines[:min(len(l.failureLines), most)] {
 		say("the load: %s", fault)
 	}
-	if more := len(l.faults) - most; more > 0 {
+	if more := len(l.failureLines) - most; more > 0 {
 		say("and %d more", more)
 	}
 }
@@ -162,7 +162,7 @@ func (l *load) finish(t *testing.T) *history.Run {
 	if err := l.stdin.Close(); err != nil {
 		t.Fatal(err)
 	}
-	<-l.over
+	<-l.stdoutClosed
 	if err := l.cmd.Wait(); err != nil {
 		t.Fatalf("the load: %v", err)
 	}

@@ -18,15 +18,15 @@ import (
 // optionsFile is the golden file that lists the flags of a release's commands, one per line.
 const optionsFile = "options.txt"
 
-// option matches the start of a flag's entry in a man page. It captures the short name, if any, and
+// manFlagPattern matches the start of a flag's entry in a man page. It captures the short name, if any, and
 // the long name.
-var option = regexp.MustCompile(`(?m)^(?:\\fB(-\w)\\fP, )?\\fB(--[\w-]+)\\fP`)
+var manFlagPattern = regexp.MustCompile(`(?m)^(?:\\fB(-\w)\\fP, )?\\fB(--[\w-]+)\\fP`)
 
-// manual generates the man pages of binary, and returns the flags of each leaf command.
-func manual(t *testing.T, binary string) map[string][]string {
+// flagsByCommand generates the man pages of binary, and returns the flags of each leaf command.
+func flagsByCommand(t *testing.T, binary string) map[string][]string {
 	t.Helper()
 	dir := t.TempDir()
-	if got := command(t, binary, "", "man", dir); got.code != 0 {
+	if got := runCommand(t, binary, "", "man", dir); got.code != 0 {
 		t.Fatal(got.stderr)
 	}
 	pages, err := filepath.Glob(filepath.Join(dir, "starling-*.1"))
@@ -39,7 +39,7 @@ func manual(t *testing.T, binary string) map[string][]string {
 		name := strings.ReplaceAll(strings.TrimPrefix(filepath.Base(stem), "starling-"), "-", " ")
 		// A longer page name may also belong to a sibling, such as revoke-token next to revoke.
 		if slices.ContainsFunc(pages, func(other string) bool { return strings.HasPrefix(other, stem+"-") }) &&
-			strings.Contains(command(t, binary, "", strings.Fields(name+" --help")...).stdout, name+" [command]") {
+			strings.Contains(runCommand(t, binary, "", strings.Fields(name+" --help")...).stdout, name+" [command]") {
 			continue
 		}
 		text, err := os.ReadFile(page)
@@ -47,7 +47,7 @@ func manual(t *testing.T, binary string) map[string][]string {
 			t.Fatal(err)
 		}
 		all[name] = nil
-		for _, found := range option.FindAllStringSubmatch(string(text), -1) {
+		for _, found := range manFlagPattern.FindAllStringSubmatch(string(text), -1) {
 			all[name] = append(all[name], strings.TrimSpace(found[2]+" "+found[1]))
 		}
 	}
@@ -62,7 +62,7 @@ func TestOptions(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	now := manual(t, present)
+	now := flagsByCommand(t, present)
 	release.Each(t, func(t *testing.T, r release.Release) {
 		if *rewrite {
 			rewriteOptions(t, r)
@@ -85,7 +85,7 @@ func TestOptions(t *testing.T) {
 func rewriteOptions(t *testing.T, r release.Release) {
 	t.Helper()
 	var lines []string
-	for name, options := range manual(t, earlierRelease(t, r).starling) {
+	for name, options := range flagsByCommand(t, earlierRelease(t, r).starling) {
 		for _, option := range options {
 			lines = append(lines, name+" "+option+"\n")
 		}
@@ -96,23 +96,23 @@ func rewriteOptions(t *testing.T, r release.Release) {
 	}
 }
 
-// TestEveryCommandIsPlayed checks that every command is run by a script or explicitly exempt, so
+// TestScriptsCoverAllCommands checks that every command is run by a script or explicitly exempt, so
 // that new commands are not overlooked.
-func TestEveryCommandIsPlayed(t *testing.T) {
+func TestScriptsCoverAllCommands(t *testing.T) {
 	present, err := proctest.Binary()
 	if err != nil {
 		t.Fatal(err)
 	}
 	var played []string
 	for _, s := range scripts {
-		for _, act := range s.acts {
+		for _, act := range s.phases {
 			played = append(played, act.lines...)
 		}
 	}
-	for name := range manual(t, present) {
+	for name := range flagsByCommand(t, present) {
 		begins := func(line string) bool { return line == name || strings.HasPrefix(line, name+" ") }
 		isUnplayed := func(command string) bool { return strings.ReplaceAll(command, "-", " ") == name } // manual turns hyphens into spaces
-		if !slices.Contains(quiet, name) && !slices.ContainsFunc(unplayed, isUnplayed) && !slices.ContainsFunc(played, begins) {
+		if !slices.Contains(commandsWithoutJSON, name) && !slices.ContainsFunc(exemptCommands, isUnplayed) && !slices.ContainsFunc(played, begins) {
 			t.Errorf("starling %s is not in the script, nor among those that print no JSON or are exempt: see script_test.go", name)
 		}
 	}

@@ -28,9 +28,9 @@ func TestOutput(t *testing.T) {
 	for _, s := range scripts {
 		t.Run(s.name, func(t *testing.T) {
 			t.Parallel()
-			var now []played
+			var now []lineResult
 			if !*rewrite {
-				now = s.play(t, present)
+				now = s.execute(t, present)
 			}
 			for _, r := range s.releases {
 				t.Run(r.Name, func(t *testing.T) {
@@ -45,12 +45,12 @@ func TestOutput(t *testing.T) {
 	}
 }
 
-func compareOutput(t *testing.T, outputFile string, now []played) {
+func compareOutput(t *testing.T, outputFile string, now []lineResult) {
 	golden, err := readOutput(outputFile)
 	if err != nil {
 		t.Fatal(err)
 	}
-	if !slices.EqualFunc(golden, now, func(a, b played) bool { return a.line == b.line }) {
+	if !slices.EqualFunc(golden, now, func(a, b lineResult) bool { return a.line == b.line }) {
 		t.Fatalf("%s is of another script: after a change of the script it is written anew with -rewrite", outputFile)
 	}
 	for i, got := range now {
@@ -58,10 +58,10 @@ func compareOutput(t *testing.T, outputFile string, now []played) {
 		if got.code != want.code {
 			t.Errorf("starling %s: exit code %d, and it was %d", got.line, got.code, want.code)
 		}
-		for _, fault := range want.stdout.broken(got.stdout) {
+		for _, fault := range want.stdout.breakingChanges(got.stdout) {
 			t.Errorf("starling %s: %s", got.line, fault)
 		}
-		for _, fault := range want.stderr.broken(got.stderr) {
+		for _, fault := range want.stderr.breakingChanges(got.stderr) {
 			t.Errorf("starling %s: on stderr: %s", got.line, fault)
 		}
 	}
@@ -71,14 +71,14 @@ func compareOutput(t *testing.T, outputFile string, now []played) {
 // command or a flag, the current binary's output is recorded as the baseline for later releases.
 func rewriteOutput(t *testing.T, s script, r release.Release, outputFile string) {
 	t.Helper()
-	all := playOften(t, s, earlierRelease(t, r).starling)
+	all := runRepeatedly(t, s, earlierRelease(t, r).starling)
 	const misused = 2
-	if slices.ContainsFunc(all, func(p played) bool { return p.code == misused }) {
+	if slices.ContainsFunc(all, func(p lineResult) bool { return p.code == misused }) {
 		present, err := proctest.Binary()
 		if err != nil {
 			t.Fatal(err)
 		}
-		for i, p := range playOften(t, s, present) {
+		for i, p := range runRepeatedly(t, s, present) {
 			if all[i].code == misused {
 				all[i] = p
 			}
@@ -93,18 +93,18 @@ func rewriteOutput(t *testing.T, s script, r release.Release, outputFile string)
 	}
 }
 
-// playOften runs the script on three clusters in sequence, and returns the output common to all.
-func playOften(t *testing.T, s script, binary string) (all []played) {
+// runRepeatedly runs the script on three clusters in sequence, and returns the output common to all.
+func runRepeatedly(t *testing.T, s script, binary string) (all []lineResult) {
 	t.Helper()
 	for i := range 3 {
 		t.Run(fmt.Sprint("take ", i+1), func(t *testing.T) {
-			for j, p := range s.play(t, binary) {
+			for j, p := range s.execute(t, binary) {
 				if i == 0 {
 					all = append(all, p)
 				} else if p.code != all[j].code {
 					t.Errorf("starling %s: exit codes %d and %d", p.line, p.code, all[j].code)
 				}
-				all[j].stdout, all[j].stderr = common(all[j].stdout, p.stdout), common(all[j].stderr, p.stderr)
+				all[j].stdout, all[j].stderr = intersectShapes(all[j].stdout, p.stdout), intersectShapes(all[j].stderr, p.stderr)
 			}
 		})
 	}
@@ -115,14 +115,14 @@ func playOften(t *testing.T, s script, binary string) (all []played) {
 }
 
 // readOutput parses a golden file written by rewriteOutput.
-func readOutput(outputFile string) (all []played, err error) {
+func readOutput(outputFile string) (all []lineResult, err error) {
 	text, err := os.ReadFile(outputFile)
 	if err != nil {
 		return nil, err
 	}
 	for section := range strings.SplitSeq(strings.TrimSuffix(string(text), "\n\n"), "\n\n") {
 		lines := strings.Split(section, "\n")
-		p := played{line: strings.TrimPrefix(lines[0], "$ starling "), stdout: shape{}, stderr: shape{}}
+		p := lineResult{line: strings.TrimPrefix(lines[0], "$ starling "), stdout: shape{}, stderr: shape{}}
 		if _, err := fmt.Sscanf(lines[1], "exit %d", &p.code); err != nil {
 			return nil, fmt.Errorf("%s: %s: %w", outputFile, lines[0], err)
 		}

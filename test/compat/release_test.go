@@ -37,7 +37,7 @@ var builds = func() map[release.Release]func() (programs, error) {
 	return all
 }()
 
-var buildPresent = sync.OnceValues(func() (programs, error) {
+var buildCurrent = sync.OnceValues(func() (programs, error) {
 	starling, err := proctest.Binary()
 	if err != nil {
 		return programs{}, err
@@ -48,7 +48,7 @@ var buildPresent = sync.OnceValues(func() (programs, error) {
 // earlierRelease returns the programs of a release.
 func earlierRelease(t *testing.T, r release.Release) programs {
 	t.Helper()
-	r.Need(t, root)
+	r.RequireCommit(t, root)
 	p, err := builds[r]()
 	if err != nil {
 		t.Fatalf("release %s: %v", r.Name, err)

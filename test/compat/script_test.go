@@ -16,12 +16,12 @@ import (
 	"github.com/starling-db/starling/test/proctest"
 )
 
-// act is one phase of a script: begin prepares the cluster, and the command lines then run in order
+// scriptPhase is one phase of a script: begin prepares the cluster, and the command lines then run in order
 // with -o json. $NAME expands to the field NAME of the most recent output that had such a field, or
 // to a variable set by script.play.
-type act struct {
+type scriptPhase struct {
 	name  string
-	begin func(*stage)
+	setup func(*scriptCluster)
 	lines []string
 }
 
@@ -33,19 +33,19 @@ type script struct {
 	nodes    int
 	// archive gives the nodes an archive.
 	archive bool
-	acts    []act
+	phases  []scriptPhase
 }
 
 var scripts = []script{
-	{name: "output", releases: release.All, nodes: 3, acts: clusterActs},
-	{name: "services", releases: release.All[1:], nodes: 1, archive: true, acts: serviceActs},
-	{name: "datatypes", releases: release.All[1:], nodes: 1, acts: dataTypeActs},
-	{name: "transactions", releases: release.All[1:], nodes: 1, acts: transactionActs},
-	{name: "indexes", releases: release.All[1:], nodes: 1, acts: indexActs},
+	{name: "output", releases: release.All, nodes: 3, phases: clusterPhases},
+	{name: "services", releases: release.All[1:], nodes: 1, archive: true, phases: servicePhases},
+	{name: "datatypes", releases: release.All[1:], nodes: 1, phases: dataTypePhases},
+	{name: "transactions", releases: release.All[1:], nodes: 1, phases: transactionPhases},
+	{name: "indexes", releases: release.All[1:], nodes: 1, phases: indexPhases},
 }
 
-var indexActs = []act{
-	{"one node", func(*stage) {}, []string{
+var indexPhases = []scriptPhase{
+	{"one node", func(*scriptCluster) {}, []string{
 		`set fig {"size":1}`,
 		"index create default by-size /size:number",
 		"index create default by-size /name",
@@ -56,10 +56,10 @@ var indexActs = []act{
 	}},
 }
 
-// dataTypeActs runs commands that no earlier release has. Its golden file is the baseline for later
+// dataTypePhases runs commands that no earlier release has. Its golden file is the baseline for later
 // releases.
-var dataTypeActs = []act{
-	{"one node", func(*stage) {}, []string{
+var dataTypePhases = []scriptPhase{
+	{"one node", func(*scriptCluster) {}, []string{
 		"counter add visits 3",
 		"counter subtract visits 1",
 		"counter get visits",
@@ -74,9 +74,9 @@ var dataTypeActs = []act{
 	}},
 }
 
-// serviceActs runs the commands that the second release added.
-var serviceActs = []act{
-	{"one node with an archive", func(*stage) {}, []string{
+// servicePhases runs the commands that the second release added.
+var servicePhases = []scriptPhase{
+	{"one node with an archive", func(*scriptCluster) {}, []string{
 		"backup enable",
 		"bucket create stock --conflict linear --rpo 1h --rto 1h",
 		"set apple red -b stock --if-absent",
@@ -100,7 +100,7 @@ var serviceActs = []act{
 		"cert node n4 --dir $DIR/certs --out $DIR/n4",
 		"cert show $DIR/certs",
 	}},
-	{"a full backup", (*stage).awaitFullBackup, []string{
+	{"a full backup", (*scriptCluster).awaitFullBackup, []string{
 		"restore stock --at latest --to copy",
 		"drill restore stock",
 		"drill list",
@@ -113,9 +113,9 @@ var serviceActs = []act{
 	}},
 }
 
-// clusterActs runs every command of the first release that prints JSON.
-var clusterActs = []act{
-	{"three nodes", func(*stage) {}, []string{
+// clusterPhases runs every command of the first release that prints JSON.
+var clusterPhases = []scriptPhase{
+	{"three nodes", func(*scriptCluster) {}, []string{
 		"version",
 		"health --http-addr $HTTP",
 		"bucket create carts -n 3 --ttl 24h",
@@ -151,7 +151,7 @@ var clusterActs = []act{
 		"bench --workload a --items 50 --value-bytes 16 --warmup 100ms --duration 1s --clients 2",
 		"bucket drop last",
 	}},
-	{"another node, which joins", (*stage).addNode, []string{
+	{"another node, which joins", (*scriptCluster).addNode, []string{
 		"cluster join n4",
 		"cluster plan",
 		"cluster unstage n4",
@@ -175,11 +175,11 @@ var clusterActs = []act{
 		"cluster status",
 		"cluster history",
 	}},
-	{"four nodes that know each other", (*stage).awaitPeers, []string{
+	{"four nodes that know each other", (*scriptCluster).awaitPeers, []string{
 		"status",
 		"status --partitions",
 	}},
-	{"two dead nodes of four", (*stage).killTwo, []string{
+	{"two dead nodes of four", (*scriptCluster).killTwo, []string{
 		"import fruit $ITEMS --partition-key name --sort-key size",
 		"put fig blue -b carts -w all --strict",
 		"hints",
@@ -187,43 +187,43 @@ var clusterActs = []act{
 	}},
 }
 
-// quiet lists the commands that print no JSON or, like set, share another command's output format.
-var quiet = []string{
+// commandsWithoutJSON lists the commands that print no JSON or, like set, share another command's output format.
+var commandsWithoutJSON = []string{
 	"completion bash", "completion fish", "completion powershell", "completion zsh", "dev", "man", "server", "set", "tour",
 	"kubernetes controller", "kubernetes prepare",
 }
 
-// unplayed lists the commands whose output no script compares.
-var unplayed = []string{
+// exemptCommands lists the commands whose output no script compares.
+var exemptCommands = []string{
 	"backup list", "backup now", "undo",
 	"backup copy", "cert token", "cluster rotate-keys", "cluster scale", "debug bundle", "doctor node",
 	"drill failover", "lease run", "login", "logout", "touch", "user grant", "user key", "user password",
 	"user revoke", "user revoke-token", "user token", "watch",
 }
 
-// stage is the cluster on which a script runs.
-type stage struct {
+// scriptCluster is the cluster on which a script runs.
+type scriptCluster struct {
 	*proctest.Cluster
 	t      *testing.T
 	binary string
 	joined *proctest.Node    // the fourth node
-	words  map[string]string // values of the $NAME variables
+	vars   map[string]string // values of the $NAME variables
 }
 
-func (s *stage) addNode() {
+func (s *scriptCluster) addNode() {
 	s.joined = s.NewExtraNode("n4", "--bootstrap-expect", "0")
 	if err := s.joined.Start(); err != nil {
 		s.t.Fatal(err)
 	}
-	s.each("n4 is known", func(n *proctest.Node) bool {
-		return slices.Contains(strings.Fields(command(s.t, s.binary, n.Client, "status", "--local", "-o", "raw").stdout), s.joined.Name)
+	s.awaitOnSurvivors("n4 is known", func(n *proctest.Node) bool {
+		return slices.Contains(strings.Fields(runCommand(s.t, s.binary, n.Client, "status", "--local", "-o", "raw").stdout), s.joined.Name)
 	})
 }
 
-func (s *stage) killTwo() {
+func (s *scriptCluster) killTwo() {
 	s.Kill9(2)
 	s.joined.Kill()
-	s.each("two nodes are dead", func(n *proctest.Node) bool {
+	s.awaitOnSurvivors("two nodes are dead", func(n *proctest.Node) bool {
 		m, err := probe.Metrics(s.t.Context(), n)
 		return err == nil && m[`starling_peers{state="dead"}`] == 2
 	})
@@ -231,34 +231,34 @@ func (s *stage) killTwo() {
 
 // awaitPeers waits until the nodes have chosen their anti-entropy peers, because that adds fields
 // to the output of status.
-func (s *stage) awaitPeers() {
-	s.each("status tells of exchanges", func(n *proctest.Node) bool {
-		return strings.Contains(command(s.t, s.binary, n.Client, "status", "-o", "json").stdout, `"exchange_ms"`)
+func (s *scriptCluster) awaitPeers() {
+	s.awaitOnSurvivors("status tells of exchanges", func(n *proctest.Node) bool {
+		return strings.Contains(runCommand(s.t, s.binary, n.Client, "status", "-o", "json").stdout, `"exchange_ms"`)
 	})
 }
 
 // awaitFullBackup waits until all buckets can be restored. Only default is older than the archive and
 // therefore needs a full backup.
-func (s *stage) awaitFullBackup() {
+func (s *scriptCluster) awaitFullBackup() {
 	s.Within(proctest.WaitTimeout, "a full backup exists", func() bool {
 		run := func(line string) bool {
-			return command(s.t, s.binary, s.Node(0).Client, strings.Fields(line)...).code == 0
+			return runCommand(s.t, s.binary, s.Node(0).Client, strings.Fields(line)...).code == 0
 		}
 		// An idle node advances the archive only once a minute.
 		return run("set tick tock") && run("restore stock --at latest --to copy") && run("restore default --at latest --to copy")
 	})
 }
 
-// each waits until a condition holds on the first two nodes, which are never killed.
-func (s *stage) each(what string, holds func(*proctest.Node) bool) {
+// awaitOnSurvivors waits until a condition holds on the first two nodes, which are never killed.
+func (s *scriptCluster) awaitOnSurvivors(what string, holds func(*proctest.Node) bool) {
 	s.t.Helper()
 	for i := range 2 {
 		s.Within(proctest.WaitTimeout, what, func() bool { return holds(s.Node(i)) })
 	}
 }
 
-// played is the result of one command of a script.
-type played struct {
+// lineResult is the result of one command of a script.
+type lineResult struct {
 	line string
 	code int
 	// stdout and stderr are the shapes of the output. Only the JSON lines of stderr are included,
@@ -266,8 +266,8 @@ type played struct {
 	stdout, stderr shape
 }
 
-// play runs the script on a new cluster, using binary as both the server and the CLI.
-func (sc script) play(t *testing.T, binary string) (all []played) {
+// execute runs the script on a new cluster, using binary as both the server and the CLI.
+func (sc script) execute(t *testing.T, binary string) (all []lineResult) {
 	t.Helper()
 	items := filepath.Join(t.TempDir(), "items")
 	var rows strings.Builder
@@ -285,10 +285,10 @@ func (sc script) play(t *testing.T, binary string) (all []played) {
 	}
 	c := proctest.New(t, proctest.Options{Nodes: sc.nodes, Name: "script", Binary: binary, Args: args})
 	words["HTTP"] = c.Node(0).HTTP
-	s := &stage{Cluster: c, t: t, binary: binary, words: words}
-	for _, act := range sc.acts {
+	s := &scriptCluster{Cluster: c, t: t, binary: binary, vars: words}
+	for _, act := range sc.phases {
 		t.Logf("on %s", act.name)
-		act.begin(s)
+		act.setup(s)
 		for _, line := range act.lines {
 			all = append(all, s.run(line))
 		}
@@ -296,17 +296,17 @@ func (sc script) play(t *testing.T, binary string) (all []played) {
 	return all
 }
 
-func (s *stage) run(line string) played {
+func (s *scriptCluster) run(line string) lineResult {
 	s.t.Helper()
-	words := strings.Fields(os.Expand(line, func(name string) string { return s.words[name] }))
-	got := command(s.t, s.binary, s.Node(0).Client, append(words, "-o", "json")...)
+	words := strings.Fields(os.Expand(line, func(name string) string { return s.vars[name] }))
+	got := runCommand(s.t, s.binary, s.Node(0).Client, append(words, "-o", "json")...)
 	var errs strings.Builder
 	for l := range strings.Lines(got.stderr) {
 		if strings.HasPrefix(l, "{") {
 			errs.WriteString(l)
 		}
 	}
-	p := played{line: line, code: got.code}
+	p := lineResult{line: line, code: got.code}
 	var err error
 	if p.stdout, err = shapeOf(got.stdout); err != nil {
 		s.t.Errorf("starling %s: %v", line, err)
@@ -318,7 +318,7 @@ func (s *stage) run(line string) played {
 	if json.Unmarshal([]byte(got.stdout), &fields) == nil { // only a single JSON object sets variables
 		for name, value := range fields {
 			if text, ok := value.(string); ok {
-				s.words[name] = text
+				s.vars[name] = text
 			}
 		}
 	}

@@ -21,8 +21,8 @@ const (
 	createIndex  = "index create accounts by-balance :number"
 )
 
-var transactionActs = []act{
-	{"one node", func(*stage) {}, []string{
+var transactionPhases = []scriptPhase{
+	{"one node", func(*scriptCluster) {}, []string{
 		"bucket create accounts --conflict linear", writeDeposit, readAccounts, "txn status t", "txn status unused",
 	}},
 }
@@ -52,7 +52,9 @@ func TestTransactionsNeedThisVersion(t *testing.T) {
 		t.Fatal(err)
 	}
 	c := proctest.New(t, proctest.Options{Name: "txn", Nodes: 2, Binary: earlier.starling})
-	run := func(line string) answer { return command(t, present, c.Node(0).Client, strings.Fields(line)...) }
+	run := func(line string) commandResult {
+		return runCommand(t, present, c.Node(0).Client, strings.Fields(line)...)
+	}
 	c.Within(proctest.WaitTimeout, "the bucket is created", func() bool {
 		return run("bucket create accounts --conflict linear").code == 0
 	})
@@ -75,12 +77,12 @@ func TestTransactionsNeedThisVersion(t *testing.T) {
 	c.Within(proctest.WaitTimeout, "the index finds the deposit", func() bool {
 		return run(createIndex).code == 0 && strings.Contains(run("query accounts --index by-balance 7").stdout, "ann")
 	})
-	got := command(t, earlier.starling, c.Node(0).Client, "get", "ann", "-b", "accounts")
+	got := runCommand(t, earlier.starling, c.Node(0).Client, "get", "ann", "-b", "accounts")
 	if strings.TrimSpace(got.stdout) != "7" {
 		t.Errorf("the earlier CLI reads %+v, want 7", got)
 	}
 	c.Terminate(proctest.WaitTimeout, c.All()...)
-	got = command(t, earlier.starling, "", c.Node(1).Process.Args...)
+	got = runCommand(t, earlier.starling, "", c.Node(1).Process.Args...)
 	if got.code != 1 || !strings.Contains(got.stderr, "format") {
 		t.Errorf("the earlier release did not refuse the directory: %+v", got)
 	}

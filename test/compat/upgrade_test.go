@@ -49,7 +49,7 @@ func rollingUpgrade(t *testing.T, r release.Release) {
 	}
 	l := startLoads(t, c, earlier)
 	l.await(t)
-	trySet(t, c, present, r != release.First)
+	checkSetCommand(t, c, present, r != release.First)
 	for i := range c.Size() {
 		c.Terminate(proctest.WaitTimeout, i)
 		c.Node(i).Process.Binary = present
@@ -62,12 +62,12 @@ func rollingUpgrade(t *testing.T, r release.Release) {
 		if r == release.First {
 			earlierVia, presentVia = []int{i, next}, []int{i, next}
 		}
-		tryCommands(t, c, r, earlier.starling, fmt.Sprintf("earlier-%d", i), earlierVia...)
-		tryCommands(t, c, r, present, fmt.Sprintf("present-%d", i), presentVia...)
-		trySet(t, c, present, true)
-		tryBatches(t, c, fmt.Sprintf("batch-%d", i))
+		checkCommands(t, c, r, earlier.starling, fmt.Sprintf("earlier-%d", i), earlierVia...)
+		checkCommands(t, c, r, present, fmt.Sprintf("present-%d", i), presentVia...)
+		checkSetCommand(t, c, present, true)
+		checkBatches(t, c, fmt.Sprintf("batch-%d", i))
 		if last := i == c.Size()-1; !last && !r.Archive {
-			if got := command(t, present, c.Node(i).Client, "backup", "enable"); got.code != 7 || !strings.Contains(got.stderr, "version") {
+			if got := runCommand(t, present, c.Node(i).Client, "backup", "enable"); got.code != 7 || !strings.Contains(got.stderr, "version") {
 				t.Errorf("backup enable with %d of %d nodes upgraded: exit %d: %s", i+1, c.Size(), got.code, got.stderr)
 			}
 		}
@@ -79,7 +79,7 @@ func rollingUpgrade(t *testing.T, r release.Release) {
 		l.await(t)
 	}
 	if r == release.First { // the only release whose clients have no TLS
-		moveToTLS(t, c, present, func() { l.await(t) })
+		migrateToTLS(t, c, present, func() { l.await(t) })
 	}
 	l.check(t)
 	// A drill restores a bucket and compares it with the live one, including what the release wrote.
@@ -88,13 +88,13 @@ func rollingUpgrade(t *testing.T, r release.Release) {
 		buckets = append(buckets, lines.Bucket)
 	}
 	for _, bucket := range buckets {
-		if got := command(t, present, c.Node(0).Client, "drill", "restore", bucket); got.code != 0 {
+		if got := runCommand(t, present, c.Node(0).Client, "drill", "restore", bucket); got.code != 0 {
 			t.Errorf("drill restore %s: exit %d: %s%s", bucket, got.code, got.stdout, got.stderr)
 		}
 	}
 	for _, binary := range []string{earlier.starling, present} {
 		c.Within(proctest.WaitTimeout, "starling verify finds nothing", func() bool {
-			return command(t, binary, c.Node(0).Client, "verify").code == 0
+			return runCommand(t, binary, c.Node(0).Client, "verify").code == 0
 		})
 	}
 }
@@ -105,7 +105,7 @@ func TestNewClientsOnOldNodes(t *testing.T) {
 	long.Test(t)
 	release.Each(t, func(t *testing.T, r release.Release) {
 		earlier := earlierRelease(t, r)
-		present, err := buildPresent()
+		present, err := buildCurrent()
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -114,8 +114,8 @@ func TestNewClientsOnOldNodes(t *testing.T) {
 		}
 		c := proctest.New(t, proctest.Options{Name: "old", Nodes: 3, Binary: earlier.starling})
 		l := startLoads(t, c, present)
-		tryCommands(t, c, r, present.starling, "present", 0)
-		tryBatches(t, c, "batch")
+		checkCommands(t, c, r, present.starling, "present", 0)
+		checkBatches(t, c, "batch")
 		l.await(t)
 		l.check(t)
 	})
@@ -124,16 +124,16 @@ func TestNewClientsOnOldNodes(t *testing.T) {
 func enableBackups(t *testing.T, c *proctest.Cluster, binary string) {
 	t.Helper()
 	c.Within(proctest.WaitTimeout, "starling backup enable", func() bool {
-		return command(t, binary, c.Node(0).Client, "backup", "enable").code == 0
+		return runCommand(t, binary, c.Node(0).Client, "backup", "enable").code == 0
 	})
 }
 
-// moveToTLS enables TLS between the upgraded nodes with rolling restarts, while clients of the
+// migrateToTLS enables TLS between the upgraded nodes with rolling restarts, while clients of the
 // earlier release keep using plaintext. It calls working after each restart.
-func moveToTLS(t *testing.T, c *proctest.Cluster, starling string, working func()) {
+func migrateToTLS(t *testing.T, c *proctest.Cluster, starling string, working func()) {
 	t.Helper()
 	certs := filepath.Join(t.TempDir(), "certs")
-	if got := command(t, starling, "", "cert", "init", "--cluster", c.Name, "--dir", certs); got.code != 0 {
+	if got := runCommand(t, starling, "", "cert", "init", "--cluster", c.Name, "--dir", certs); got.code != 0 {
 		t.Fatalf("cert init: %s", got.stderr)
 	}
 	cl := c.Client()
@@ -159,34 +159,34 @@ func moveToTLS(t *testing.T, c *proctest.Cluster, starling string, working func(
 func newArchive(t *testing.T, binary string) []string {
 	t.Helper()
 	place, key := t.TempDir(), filepath.Join(t.TempDir(), "key")
-	if got := command(t, binary, "", "backup", "init", place, "--key", key); got.code != 0 {
+	if got := runCommand(t, binary, "", "backup", "init", place, "--key", key); got.code != 0 {
 		t.Fatalf("backup init: exit %d: %s", got.code, got.stderr)
 	}
 	return []string{"--archive", place, "--archive-key", key}
 }
 
-// trySet overwrites a value with starling set. known reports whether any node supports set, in
+// checkSetCommand overwrites a value with starling set. known reports whether any node supports set, in
 // which case it must work through any node. Otherwise it must fail and leave the item unchanged.
-func trySet(t *testing.T, c *proctest.Cluster, binary string, known bool) {
+func checkSetCommand(t *testing.T, c *proctest.Cluster, binary string, known bool) {
 	t.Helper()
 	node, want, code := c.Node(c.Size()-1).Client, "before", 7
 	if known {
 		want, code = "after", 0
 	}
 	c.Within(proctest.WaitTimeout, "starling set ends with "+fmt.Sprint(code), func() bool {
-		return command(t, binary, node, "delete", "item-to-set", "-w", "all", "--strict").code == 0 &&
-			command(t, binary, node, "put", "item-to-set", "before", "-w", "all", "--strict").code == 0 &&
-			command(t, binary, node, "set", "item-to-set", "after", "-w", "all", "--strict").code == code
+		return runCommand(t, binary, node, "delete", "item-to-set", "-w", "all", "--strict").code == 0 &&
+			runCommand(t, binary, node, "put", "item-to-set", "before", "-w", "all", "--strict").code == 0 &&
+			runCommand(t, binary, node, "set", "item-to-set", "after", "-w", "all", "--strict").code == code
 	})
-	if got := command(t, binary, node, "get", "item-to-set", "-r", "all"); got.stdout != want {
+	if got := runCommand(t, binary, node, "get", "item-to-set", "-r", "all"); got.stdout != want {
 		t.Errorf("after set: %q %s, want %q", got.stdout, got.stderr, want)
 	}
 }
 
-// tryCommands runs commands that involve the whole cluster through each of the given nodes. They
+// checkCommands runs commands that involve the whole cluster through each of the given nodes. They
 // create a bucket, write and read items on all their owners, and list all nodes. If release r has
 // linearizable buckets, their commands run too.
-func tryCommands(t *testing.T, c *proctest.Cluster, r release.Release, binary, name string, nodes ...int) {
+func checkCommands(t *testing.T, c *proctest.Cluster, r release.Release, binary, name string, nodes ...int) {
 	t.Helper()
 	const items = 30 // enough that any two of five nodes share an item
 	var rows strings.Builder
@@ -216,9 +216,9 @@ func tryCommands(t *testing.T, c *proctest.Cluster, r release.Release, binary, n
 				attempt{"lease acquire -o json --ttl 10s " + bucket, 1})
 		}
 		for _, try := range attempts {
-			var got answer
+			var got commandResult
 			c.Within(proctest.WaitTimeout, "starling "+try.line, func() bool {
-				got = command(t, binary, c.Node(i).Client, strings.Fields(try.line)...)
+				got = runCommand(t, binary, c.Node(i).Client, strings.Fields(try.line)...)
 				return got.code == 0 && strings.Count(got.stdout, "\n") == try.want
 			}, func() string { return fmt.Sprintf("exit %d\n%s%s", got.code, got.stdout, got.stderr) })
 		}

@@ -13,7 +13,7 @@ import (
 	"github.com/starling-db/starling/test/history"
 )
 
-func run() *history.Run {
+func sampleRun() *history.Run {
 	key := history.Key{Bucket: "b", Partition: "p", Sort: "s"}
 	v := history.Version{Write: "w", Dot: causal.Dot{Actor: 1<<64 - 1, HLC: 1<<63 + 1}, Value: "v \n\"ü\""}
 	return &history.Run{
@@ -31,17 +31,17 @@ func run() *history.Run {
 	}
 }
 
-func written(t *testing.T) string {
+func encodeSampleRun(t *testing.T) string {
 	t.Helper()
 	var b bytes.Buffer
-	if err := history.Write(&b, run()); err != nil {
+	if err := history.Write(&b, sampleRun()); err != nil {
 		t.Fatal(err)
 	}
 	return b.String()
 }
 
 func TestWriteReadRun(t *testing.T) {
-	text := written(t)
+	text := encodeSampleRun(t)
 	if n := strings.Count(text, "\n"); n != 6 {
 		t.Errorf("%d lines, want one for each of header, 3 operations, final and run:\n%s", n, text)
 	}
@@ -49,13 +49,13 @@ func TestWriteReadRun(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	if !reflect.DeepEqual(got, run()) {
-		t.Errorf("got  %+v\nwant %+v", got, run())
+	if !reflect.DeepEqual(got, sampleRun()) {
+		t.Errorf("got  %+v\nwant %+v", got, sampleRun())
 	}
 }
 
-func TestReadRunRefuses(t *testing.T) {
-	text := written(t)
+func TestReadRunRejectsInvalidInput(t *testing.T) {
+	text := encodeSampleRun(t)
 	lines := strings.SplitAfter(text, "\n")
 	for _, c := range []struct{ name, text, want string }{
 		{"nothing", "", "line 1"},
@@ -75,18 +75,18 @@ func TestReadRunRefuses(t *testing.T) {
 	}
 }
 
-type full struct{}
+type failingWriter struct{}
 
-func (full) Write([]byte) (int, error) { return 0, errors.New("no room") }
+func (failingWriter) Write([]byte) (int, error) { return 0, errors.New("no room") }
 
 func TestWriteFails(t *testing.T) {
-	if err := history.Write(full{}, run()); err == nil || !strings.Contains(err.Error(), "no room") {
+	if err := history.Write(failingWriter{}, sampleRun()); err == nil || !strings.Contains(err.Error(), "no room") {
 		t.Errorf("%v, want that there is no room", err)
 	}
 }
 
 func TestSummarize(t *testing.T) {
-	s := history.Summarize(run())
+	s := history.Summarize(sampleRun())
 	got := fmt.Sprintf("%d %d %d %d, %d done, %d unknown, %d refused, %.2f", s.Ops, s.Items, s.Acknowledged, s.Faulted,
 		s.Outcome(history.Done), s.Outcome(history.Unknown), s.Outcome(history.Refused), s.FaultedShare())
 	if want := "3 1 1 1, 2 done, 1 unknown, 0 refused, 0.33"; got != want {

@@ -25,21 +25,21 @@ type Options struct {
 	Think time.Duration
 	Seed  uint64
 	// Timeout bounds one call, which may try several nodes. Tries bounds the calls per operation.
-	Timeout time.Duration
-	Tries   int
+	Timeout     time.Duration
+	MaxAttempts int
 	// Recorder records the operations. Ended is called concurrently, after each operation.
 	Recorder *history.Recorder
-	Ended    func(*history.Op)
+	OnOpEnd  func(*history.Op)
 }
 
 // Load is a running workload.
 type Load struct {
-	opts    Options
-	numbers Counters
-	leases  leaseHistory
-	clients []*client.Client
-	wg      sync.WaitGroup
-	stop    context.CancelFunc
+	opts     Options
+	counters Counters
+	leases   leaseHistory
+	clients  []*client.Client
+	wg       sync.WaitGroup
+	stop     context.CancelFunc
 }
 
 // Start creates the bucket, opens a client for each session and starts the workload.

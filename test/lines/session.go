@@ -79,7 +79,7 @@ func (s *session) begin(kind history.Kind, key history.Key) *history.Op {
 
 func (s *session) end(op *history.Op) {
 	s.load.opts.Recorder.End(op)
-	s.load.opts.Ended(op)
+	s.load.opts.OnOpEnd(op)
 }
 
 func (s *session) get(ctx context.Context, key history.Key) *history.Op {
@@ -122,7 +122,7 @@ func (s *session) put(ctx context.Context, is history.Condition, opts ...client.
 
 // add increments the current counter, sometimes on condition of a minimum value.
 func (s *session) add(ctx context.Context) {
-	item, amount := s.load.numbers.Next()
+	item, amount := s.load.counters.Next()
 	op := s.begin(history.Add, history.Key{Bucket: Bucket, Partition: "number", Sort: item})
 	op.Amount = amount
 	var opts []client.CallOption
@@ -207,7 +207,7 @@ func (s *session) retry(op *history.Op, do func(...client.CallOption) error) {
 		case errors.Is(err, client.ErrOutcomeUnknown), !errors.As(err, new(*client.Error)):
 			op.Outcome = history.Unknown
 		}
-		if op.Error = err.Error(); op.Attempts >= s.load.opts.Tries || time.Since(start) > retryTimeout {
+		if op.Error = err.Error(); op.Attempts >= s.load.opts.MaxAttempts || time.Since(start) > retryTimeout {
 			return
 		}
 	}

@@ -48,21 +48,21 @@ type versionKeeper struct {
 }
 
 func (k versionKeeper) Replace(ctx context.Context, name string, object io.Reader, size int64) error {
-	if err := k.v.keep(ctx, name); err != nil {
+	if err := k.v.saveVersion(ctx, name); err != nil {
 		return err
 	}
 	return k.Backend.Replace(ctx, name, object, size)
 }
 
 func (k versionKeeper) Delete(ctx context.Context, name string) error {
-	if err := k.v.keep(ctx, name); err != nil {
+	if err := k.v.saveVersion(ctx, name); err != nil {
 		return err
 	}
 	return k.Backend.Delete(ctx, name)
 }
 
-// keep saves the current version of an object, if there is one.
-func (v *Versioned) keep(ctx context.Context, name string) error {
+// saveVersion saves the current version of an object, if there is one.
+func (v *Versioned) saveVersion(ctx context.Context, name string) error {
 	for e, err := range v.current.List(ctx, name, "") {
 		if err != nil || e.Name != name {
 			return err

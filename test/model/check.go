@@ -6,18 +6,18 @@ import (
 	"github.com/starling-db/starling/causal"
 )
 
-// withPasts returns s plus all writes that the writers of s had seen.
-func (w *world) withPasts(s set) set {
+// withAncestors returns s plus all writes that the writers of s had seen.
+func (w *world) withAncestors(s set) set {
 	all := s
 	for rest := s; rest != 0; rest &= rest - 1 {
-		all |= w.writes[first(rest)].seen
+		all |= w.writes[lowestIndex(rest)].seen
 	}
 	return all
 }
 
 func writesOf(vs []causal.Version) (s set) {
 	for i := range vs {
-		s |= 1 << number(vs[i].RequestID)
+		s |= 1 << writeIndexOf(vs[i].RequestID)
 	}
 	return s
 }
@@ -31,7 +31,7 @@ func (w *world) missing() set {
 			present |= writesOf(m.data[k].versions) | writesOf(m.hints[k].versions)
 		}
 	}
-	return w.acked() &^ w.withPasts(present)
+	return w.acked() &^ w.withAncestors(present)
 }
 
 func (w *world) acked() (s set) {
@@ -52,7 +52,7 @@ type checker struct{ w *world }
 // no guarantees.
 func (c checker) checkStep() {
 	if m := c.w.missing(); m != 0 {
-		c.w.fail("lost: no copy of acknowledged w%d is left", first(m))
+		c.w.fail("lost: no copy of acknowledged w%d is left", lowestIndex(m))
 	}
 	var has [owners]set
 	readable := set(0)
@@ -66,7 +66,7 @@ func (c checker) checkStep() {
 		}
 		readable |= 1 << i
 		if revived := has[i] & c.w.superseded; revived != 0 {
-			c.w.fail("revived: %s shows w%d, whose successor's past is purged", names[i], first(revived))
+			c.w.fail("revived: %s shows w%d, whose successor's past is purged", names[i], lowestIndex(revived))
 		}
 	}
 	c.checkLowWatermarks(has)
@@ -81,7 +81,7 @@ func (c checker) checkStep() {
 // or a successor. It is skipped after an undetected rollback or item loss, which inherently
 // violates this.
 func (c checker) checkLowWatermarks(has [owners]set) {
-	if c.w.stats.Unnoticed > 0 {
+	if c.w.stats.UndetectedLosses > 0 {
 		return
 	}
 	for i := range owners {
@@ -89,9 +89,9 @@ func (c checker) checkLowWatermarks(has [owners]set) {
 		if m.rebuilding || m.lowWatermark == 0 || !c.w.nodes[i].up {
 			continue
 		}
-		lacks := c.w.acked() &^ c.w.withPasts(has[i]|c.w.purged)
+		lacks := c.w.acked() &^ c.w.withAncestors(has[i]|c.w.purged)
 		for rest := lacks; rest != 0; rest &= rest - 1 {
-			n := first(rest)
+			n := lowestIndex(rest)
 			if d, ok := c.highestDot(n); ok && d.HLC <= m.lowWatermark {
 				c.w.fail("untrue: the floor %v of %s covers acknowledged w%d, which it lacks",
 					showHLC(m.lowWatermark), names[i], n)
@@ -104,7 +104,7 @@ func (c checker) checkLowWatermarks(has [owners]set) {
 func (c checker) highestDot(n int) (top causal.Dot, found bool) {
 	for i := range owners {
 		for _, v := range c.w.nodes[i].memory.data[c.w.writes[n].item].versions {
-			if number(v.RequestID) == n && (!found || top.Compare(v.Dot) < 0) {
+			if writeIndexOf(v.RequestID) == n && (!found || top.Compare(v.Dot) < 0) {
 				top, found = v.Dot, true
 			}
 		}
@@ -115,22 +115,22 @@ func (c checker) highestDot(n int) (top causal.Dot, found bool) {
 // checkQuorum checks that a strict read of two owners (R+W>N) sees all acknowledged writes. The
 // guarantee does not cover memory-only writes or undetected data loss.
 func (c checker) checkQuorum(present set) {
-	if c.w.mode.sloppy || c.w.mode.memory || c.w.stats.Unnoticed > 0 || c.w.mode.quorum < 2 {
+	if c.w.mode.sloppy || c.w.mode.memory || c.w.stats.UndetectedLosses > 0 || c.w.mode.quorum < 2 {
 		return
 	}
-	if unseen := c.w.acked() &^ c.w.withPasts(present|c.w.purged); unseen != 0 {
-		c.w.fail("unseen: a quorum does not see acknowledged w%d", first(unseen))
+	if unseen := c.w.acked() &^ c.w.withAncestors(present|c.w.purged); unseen != 0 {
+		c.w.fail("unseen: a quorum does not see acknowledged w%d", lowestIndex(unseen))
 	}
 }
 
 // checkRead checks that the merged result of a read contains no resurrected version.
 func (c checker) checkRead(item int, s causal.State) {
 	if revived := writesOf(s.Versions) & c.w.superseded; revived != 0 {
-		c.w.fail("revived: a read of item %d returns w%d, whose successor's past is purged", item, first(revived))
+		c.w.fail("revived: a read of item %d returns w%d, whose successor's past is purged", item, lowestIndex(revived))
 	}
 }
 
-func first(s set) int { return bits.TrailingZeros64(uint64(s)) }
+func lowestIndex(s set) int { return bits.TrailingZeros64(uint64(s)) }
 
 // checkEnd checks the invariants of the healed partition.
 func (c checker) checkEnd() {
@@ -153,20 +153,20 @@ func (c checker) checkEnd() {
 			}
 		}
 		for _, v := range vs {
-			if final.has(number(v.RequestID)) {
+			if final.has(writeIndexOf(v.RequestID)) {
 				c.w.fail("doubled: item %d is %s", item, c.w.show(vs))
 				return
 			}
-			final |= 1 << number(v.RequestID)
+			final |= 1 << writeIndexOf(v.RequestID)
 		}
 	}
 	present := final | c.w.purged
-	if lost := c.w.acked() &^ c.w.withPasts(present); lost != 0 {
-		c.w.fail("lost: acknowledged w%d is at no owner, nor a successor", first(lost))
+	if lost := c.w.acked() &^ c.w.withAncestors(present); lost != 0 {
+		c.w.fail("lost: acknowledged w%d is at no owner, nor a successor", lowestIndex(lost))
 	}
 	for x := range c.w.writes {
 		if revived := c.w.writes[x].seen & final; revived != 0 && (present.has(x) || c.w.writes[x].acked) {
-			c.w.fail("revived: w%d is back though w%d had seen it", first(revived), x)
+			c.w.fail("revived: w%d is back though w%d had seen it", lowestIndex(revived), x)
 		}
 	}
 }

@@ -129,7 +129,7 @@ func (w *world) rollBackDisk(i int) {
 	}
 	w.log("%s gets its old disk back", names[i])
 	if isOwner(i) && older && n.disk.clockBound >= w.peerClockBounds[i] && n.disk.lowWatermark >= w.gcThreshold {
-		w.stats.Unnoticed++
+		w.stats.UndetectedLosses++
 	}
 	w.start(i)
 }
@@ -159,7 +159,7 @@ func (w *world) loseItem(i, item int) {
 		w.lostAt, w.lost = i, writesOf(r.versions)
 		*r = record{} // drop the actor too: reusing it would cover the lost writes
 		w.sync(i)
-		w.stats.Unnoticed++
+		w.stats.UndetectedLosses++
 		w.stats.LostItems++
 		w.log("%s loses item %d without noticing", names[i], item)
 		return
@@ -175,6 +175,6 @@ func (w *world) unrecovered() set {
 	for item := range items {
 		present |= writesOf(w.nodes[w.lostAt].memory.data[item].versions)
 	}
-	w.lost &^= w.withPasts(present)
+	w.lost &^= w.withAncestors(present)
 	return w.lost
 }

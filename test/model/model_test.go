@@ -50,8 +50,8 @@ func TestSafe(t *testing.T) {
 	}
 	t.Logf("%d seeds: %+v", seedsOr(10_000), all)
 	for name, n := range map[string]int{
-		"acknowledged writes": all.Acked, "rounds": all.Rounds, "void rounds": all.Voided, "purged tombstones": all.Tombstones,
-		"purged pasts": all.Pasts, "rebuilt owners": all.Rebuilt, "refused writes": all.Refused, "unnoticed put-backs": all.Unnoticed, "lost items": all.LostItems,
+		"acknowledged writes": all.Acked, "rounds": all.Rounds, "void rounds": all.AbortedRounds, "purged tombstones": all.Tombstones,
+		"purged pasts": all.PurgedHistories, "rebuilt owners": all.Rebuilt, "refused writes": all.Refused, "unnoticed put-backs": all.UndetectedLosses, "lost items": all.LostItems,
 	} {
 		if n == 0 {
 			t.Errorf("no %s: the model proves nothing about them", name)
@@ -98,9 +98,9 @@ var weakenings = []struct {
 	{"FloorRefutes", 0, 200},
 }
 
-// told lists the rules whose removal random schedules detect too rarely. The scripted scenarios in
+// scenarioRules lists the rules whose removal random schedules detect too rarely. The scripted scenarios in
 // scenario_test.go cover them.
-var told = []string{"RebuildingDenies", "VoidOnRestart", "PurgeMargin", "AttestSurvives"}
+var scenarioRules = []string{"RebuildingDenies", "VoidOnRestart", "PurgeMargin", "AttestSurvives"}
 
 // redundant maps each rule that the other rules make unnecessary to an explanation.
 var redundant = map[string]string{
@@ -138,7 +138,7 @@ func TestWeakenedRulesAreCaught(t *testing.T) {
 		})
 	}
 	for _, name := range RuleNames() {
-		if !known[name] && redundant[name] == "" && !slices.Contains(told, name) {
+		if !known[name] && redundant[name] == "" && !slices.Contains(scenarioRules, name) {
 			t.Errorf("rule %s is neither tried nor told nor said to be redundant", name)
 		}
 	}

@@ -24,7 +24,7 @@ func (w *world) read(item int, from set, repair bool) {
 		t.context = causal.NewPast(t.context.Vector(), nil)
 	}
 	for _, v := range s.Versions {
-		n := number(v.RequestID)
+		n := writeIndexOf(v.RequestID)
 		t.seen |= w.writes[n].seen | 1<<n
 	}
 	w.log("read item %d from %v: %v", item, answered, s.Versions)

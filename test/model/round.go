@@ -85,7 +85,7 @@ func (w *world) commitRound() {
 	r.active = false
 	for i := range w.nodes {
 		if w.rules.VoidOnRestart && w.nodes[i].process != r.process[i] {
-			w.stats.Voided++
+			w.stats.AbortedRounds++
 			w.log("the round is void: %s is another process", names[i])
 			return
 		}
@@ -158,7 +158,7 @@ func (w *world) localGCThreshold(i int) causal.HLC {
 func (w *world) purgeItem(r *record, level causal.HLC) (changed bool) {
 	var kept []causal.Version
 	for _, v := range r.versions {
-		n := number(v.RequestID)
+		n := writeIndexOf(v.RequestID)
 		switch {
 		case v.Tombstone && v.Dot.HLC <= level:
 			w.purged |= 1 << n
@@ -170,7 +170,7 @@ func (w *world) purgeItem(r *record, level causal.HLC) (changed bool) {
 		case v.Dot.HLC <= level:
 			v.Past = causal.Past{}
 			w.superseded |= w.writes[n].seen
-			w.stats.Pasts++
+			w.stats.PurgedHistories++
 			changed = true
 		case !w.rules.PurgeWholePast:
 			if p := trimPast(v.Past, level); !p.Equal(v.Past) {

@@ -103,12 +103,12 @@ func TestRetryAfterPurge(t *testing.T) {
 	})
 }
 
-// TestRestartBeforeRaise checks that a closed timestamp survives a restart. B's clock is far ahead,
+// TestClosedTimestampSurvivesRestart checks that a closed timestamp survives a restart. B's clock is far ahead,
 // so its round closes a timestamp on all nodes above a fallback's write that is still in flight. C
 // restarts after the round commits but before it raises its low watermark. If C forgot the closed
 // timestamp, it would acknowledge the write, and the other owners' low watermarks would cover a
 // write that they lack.
-func TestRestartBeforeRaise(t *testing.T) {
+func TestClosedTimestampSurvivesRestart(t *testing.T) {
 	t.Parallel()
 	runScenario(t, "AttestSurvives", "untrue", func(w *world) {
 		w.newPut(0, 0, token{}, false, allOwners)
@@ -131,11 +131,11 @@ func TestRestartBeforeRaise(t *testing.T) {
 	})
 }
 
-// TestAllRestartBeforeRaise restarts all owners after a round commits but before they raise their
+// TestRoundsResumeAfterAllOwnersRestart restarts all owners after a round commits but before they raise their
 // low watermarks. Only a process that took part in the round may raise its own, so no owner reaches
 // the watermark or can adopt it from a peer. If lagging owners could not close timestamps, no round
 // would ever commit again.
-func TestAllRestartBeforeRaise(t *testing.T) {
+func TestRoundsResumeAfterAllOwnersRestart(t *testing.T) {
 	t.Parallel()
 	runScenario(t, "AnyFloorAttests", "stuck", func(w *world) {
 		w.newPut(0, 0, token{}, false, allOwners)
@@ -151,11 +151,11 @@ func TestAllRestartBeforeRaise(t *testing.T) {
 	})
 }
 
-// TestExchangeBeforeAttest checks that anti-entropy counts for a round only after all nodes have
+// TestAntiEntropyBeforeTimestampClosed checks that anti-entropy counts for a round only after all nodes have
 // closed its timestamp T. A, whose clock lags, accepts a write below T after anti-entropy but
 // before closing T. If the round committed, the other owners would raise their low watermarks above
 // a write that they lack.
-func TestExchangeBeforeAttest(t *testing.T) {
+func TestAntiEntropyBeforeTimestampClosed(t *testing.T) {
 	t.Parallel()
 	runScenario(t, "ExchangeAfterAttest", "untrue", func(w *world) {
 		w.nodes[1].skew = 40
@@ -205,10 +205,10 @@ func TestRestartInRound(t *testing.T) {
 	})
 }
 
-// TestOldActor checks that a restarted node needs a new actor ID. B crashes and loses a write that
+// TestActorReuseAfterCrash checks that a restarted node needs a new actor ID. B crashes and loses a write that
 // it has sent to A. If B reused its actor, a causal context for its next write would also cover the
 // lost write, which the client never saw.
-func TestOldActor(t *testing.T) {
+func TestActorReuseAfterCrash(t *testing.T) {
 	t.Parallel()
 	runScenario(t, "FreshActors", "lost", func(w *world) {
 		w.mode.memory = true

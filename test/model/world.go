@@ -91,18 +91,18 @@ type world struct {
 
 // Stats counts the events of a run, so that a test can verify that it exercised the protocol.
 type Stats struct {
-	Acked, Rounds, Voided, Tombstones, Pasts, Rebuilt, Refused, Unnoticed, LostItems int
+	Acked, Rounds, AbortedRounds, Tombstones, PurgedHistories, Rebuilt, Refused, UndetectedLosses, LostItems int
 }
 
 func (s *Stats) add(o Stats) {
 	s.Acked += o.Acked
 	s.Rounds += o.Rounds
-	s.Voided += o.Voided
+	s.AbortedRounds += o.AbortedRounds
 	s.Tombstones += o.Tombstones
-	s.Pasts += o.Pasts
+	s.PurgedHistories += o.PurgedHistories
 	s.Rebuilt += o.Rebuilt
 	s.Refused += o.Refused
-	s.Unnoticed += o.Unnoticed
+	s.UndetectedLosses += o.UndetectedLosses
 	s.LostItems += o.LostItems
 }
 
@@ -163,14 +163,14 @@ func (w *world) show(vs []causal.Version) string {
 		if v.Tombstone {
 			kind = "T"
 		}
-		s := fmt.Sprintf("w%d%s@%d:%s", number(v.RequestID), kind, v.Dot.Actor, showHLC(v.Dot.HLC))
+		s := fmt.Sprintf("w%d%s@%d:%s", writeIndexOf(v.RequestID), kind, v.Dot.Actor, showHLC(v.Dot.HLC))
 		if !v.Past.IsZero() {
 			var past []string
 			for _, d := range v.Past.Vector() {
 				past = append(past, fmt.Sprintf("%d:%s", d.Actor, showHLC(d.HLC)))
 			}
 			for _, id := range v.Past.Replaced() {
-				past = append(past, fmt.Sprintf("w%d", number(id)))
+				past = append(past, fmt.Sprintf("w%d", writeIndexOf(id)))
 			}
 			s += "[" + strings.Join(past, " ") + "]"
 		}
@@ -182,4 +182,4 @@ func (w *world) show(vs []causal.Version) string {
 // requestID returns the ID of write n; number is its inverse. Merges ignore the ID's timestamp.
 func requestID(n int) causal.RequestID { return causal.RequestID{15: byte(n + 1)} }
 
-func number(id causal.RequestID) int { return int(id[15]) - 1 }
+func writeIndexOf(id causal.RequestID) int { return int(id[15]) - 1 }

@@ -13,7 +13,7 @@ import (
 
 // Await must return as soon as a server exits, and both its error and CrashReport must include the
 // panic from the server's log.
-func TestCrashed(t *testing.T) {
+func TestAwaitReportsCrash(t *testing.T) {
 	dir := t.TempDir()
 	binary := filepath.Join(dir, "server")
 	if err := os.WriteFile(binary, []byte("#!/bin/sh\necho; echo 'panic: at the disco'; exit 3"), 0o700); err != nil {

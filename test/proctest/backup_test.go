@@ -15,11 +15,11 @@ import (
 	"github.com/starling-db/starling/test/long"
 )
 
-// TestBackupByHand enables backups with the commands in docs/operate/backup.md, and restores a
+// TestDocumentedBackupSetup enables backups with the commands in docs/operate/backup.md, and restores a
 // dropped bucket.
-func TestBackupByHand(t *testing.T) {
+func TestDocumentedBackupSetup(t *testing.T) {
 	long.Test(t)
-	out := withFirstBackup(t, `
+	out := runWithBackupsEnabled(t, `
 starling bucket create carts
 sleep 1
 starling set tea green -b carts
@@ -34,9 +34,9 @@ starling get tea -b carts
 	}
 }
 
-// withFirstBackup starts a node and enables backups with the commands in docs/operate/backup.md. It
+// runWithBackupsEnabled starts a node and enables backups with the commands in docs/operate/backup.md. It
 // then runs the given shell commands, and returns the stdout of the whole script.
-func withFirstBackup(t *testing.T, commands string) string {
+func runWithBackupsEnabled(t *testing.T, commands string) string {
 	binary, err := Binary()
 	if err != nil {
 		t.Fatal(err)

@@ -20,30 +20,30 @@ import (
 	"github.com/starling-db/starling/test/workload"
 )
 
-// TestChangeOfCA rotates a cluster's CA under load, following docs/operate/security.md. No request
+// TestCARotation rotates a cluster's CA under load, following docs/operate/security.md. No request
 // may fail and no node may be marked dead. Afterward, certificates from the old CA must be
 // rejected, even on established connections. One node never has the CA key and uses join tokens
 // instead.
-func TestChangeOfCA(t *testing.T) {
+func TestCARotation(t *testing.T) {
 	long.Test(t)
 	c := prepare(t, Options{Nodes: 3})
 	old, next := c.makeCerts("init", "--cluster", c.Name), c.makeCerts("init", "--cluster", c.Name)
 	var dirs []string
 	for i := range c.Size() {
 		if i < 2 {
-			dirs = append(dirs, copyOf(t, old, "ca.crt", "ca.key"))
+			dirs = append(dirs, copyToTempDir(t, old, "ca.crt", "ca.key"))
 		} else {
-			dirs = append(dirs, c.token(old, c.Node(i).Name))
+			dirs = append(dirs, c.newJoinTokenDir(old, c.Node(i).Name))
 		}
 		c.Node(i).Args = append(c.Node(i).Args, "--certs", dirs[i], "--client-tls", "accept") // probes do not use TLS
 	}
 	c.Restart(c.All()...)
 	c.WaitReady()
 
-	users := copyOf(t, old, "ca.crt", "admin.crt", "admin.key")
+	users := copyToTempDir(t, old, "ca.crt", "admin.crt", "admin.key")
 	var failed atomic.Int64
 	l := c.mixedLoad(t, &failed, withTLS(t, users))
-	thief := copyOf(t, old, "ca.crt", "admin.crt", "admin.key")
+	thief := copyToTempDir(t, old, "ca.crt", "admin.crt", "admin.key")
 	appendFile(t, filepath.Join(next, "ca.crt"), filepath.Join(thief, "ca.crt"))
 	stolen := c.Client(withTLS(t, thief))
 	_, err := stolen.Ring(t.Context())
@@ -73,7 +73,7 @@ func TestChangeOfCA(t *testing.T) {
 			case n < 2:
 				step(dir)
 			case i == 1:
-				copyFile(t, filepath.Join(c.token(next, node.Name), "join.token"), filepath.Join(dir, "join.token"))
+				copyFile(t, filepath.Join(c.newJoinTokenDir(next, node.Name), "join.token"), filepath.Join(dir, "join.token"))
 			}
 			must(t, node.Signal(syscall.SIGHUP))
 			c.Within(WaitTimeout, node.Name+" reads its certificates",
@@ -129,9 +129,9 @@ func TestChangeOfCA(t *testing.T) {
 	}
 }
 
-// token returns a new directory that contains only a join token for the named node. The token can
+// newJoinTokenDir returns a new directory that contains only a join token for the named node. The token can
 // be redeemed at either of the first two nodes.
-func (c *Cluster) token(certs, node string) string {
+func (c *Cluster) newJoinTokenDir(certs, node string) string {
 	c.t.Helper()
 	dir := c.t.TempDir()
 	token, err := c.starling("cert", "token", "--dir", certs, "--name", node, "--addr", c.Node(0).Client+","+c.Node(1).Client, "--host", "127.0.0.1", "-o", "raw")
@@ -152,8 +152,8 @@ func withTLS(t *testing.T, dir string) client.Option {
 	return client.WithTLS(security)
 }
 
-// copyOf copies the named files from dir into a new temporary directory, which it returns.
-func copyOf(t *testing.T, dir string, files ...string) string {
+// copyToTempDir copies the named files from dir into a new temporary directory, which it returns.
+func copyToTempDir(t *testing.T, dir string, files ...string) string {
 	t.Helper()
 	to := t.TempDir()
 	for _, name := range files {

@@ -24,8 +24,8 @@ import (
 
 var convergeFlag = flag.Int("converge-items", 2000, "how many items of 1 KiB TestConvergence stores on each of three replicas")
 
-// askEvery is the interval at which repair progress is polled.
-const askEvery = time.Second
+// repairPollInterval is the interval at which repair progress is polled.
+const repairPollInterval = time.Second
 
 // convergeBound is the time limit for convergence after one replica loses 1% of its items.
 const convergeBound = time.Minute
@@ -38,22 +38,22 @@ func TestConvergence(t *testing.T) {
 	c := New(t, Options{Nodes: 3, Args: []string{"--repair-interval", "10s"}})
 	tr := newTraffic(c)
 	storeItems(t, tr, *convergeFlag)
-	c.Within(2*WaitTimeout, "each partition has had two rounds", func() bool { return c.sum("starling_round_partitions_total") >= 2*256 })
+	c.Within(2*WaitTimeout, "each partition has had two rounds", func() bool { return c.sumMetrics("starling_round_partitions_total") >= 2*256 })
 
-	lost, bytes, took, sent, _ := c.loseAndRegain(tr, 100)
-	inBound(t, "every hundredth item was back", took, convergeBound)
+	lost, bytes, took, sent, _ := c.measureRepair(tr, 100)
+	checkDuration(t, "every hundredth item was back", took, convergeBound)
 	t.Logf("%d items of %d bytes were back after %v, and %.0f bytes of states were sent", lost, bytes, took, sent)
 	if sent > 2*float64(bytes) {
 		t.Errorf("%.0f bytes were sent for %d that differed", sent, bytes)
 	}
-	healthy := tr.open(convergeRate, *loadTimeFlag)
-	lost, bytes, took, sent, meanwhile := c.loseAndRegain(tr, 1)
+	healthy := tr.openLoop(convergeRate, *loadTimeFlag)
+	lost, bytes, took, sent, meanwhile := c.measureRepair(tr, 1)
 	t.Logf("%d items of %d bytes were back after %v, and %.0f bytes of states were sent", lost, bytes, took, sent)
 	tail := float64(meanwhile.percentile(0.99)) / float64(healthy.percentile(0.99))
 	t.Logf("healthy:   %v%s", healthy, healthy.errors())
 	t.Logf("meanwhile: %v%s", meanwhile, meanwhile.errors())
 	t.Logf("p99 was %.2f times the healthy one", tail)
-	if *strictFiguresFlag && tail > 2 {
+	if *enforceTargetsFlag && tail > 2 {
 		t.Errorf("p99 was %.2f times the healthy one, want 2 at most", tail)
 	}
 	c.Within(WaitTimeout, "starling verify finds nothing", func() bool {
@@ -83,22 +83,22 @@ func storeItems(t *testing.T, tr *traffic, items int) {
 	}
 }
 
-// sum returns the total of the named metrics over all reachable nodes.
-func (c *Cluster) sum(names ...string) (sum float64) {
+// sumMetrics returns the total of the named metrics over all reachable nodes.
+func (c *Cluster) sumMetrics(names ...string) (sumMetrics float64) {
 	for _, n := range c.Servers {
 		if figures, err := probe.Metrics(context.Background(), n); err == nil {
 			for _, name := range names {
-				sum += figures[name]
+				sumMetrics += figures[name]
 			}
 		}
 	}
-	return sum
+	return sumMetrics
 }
 
-// loseAndRegain removes one in every oneIn items from the last node, which replicates all items. It
+// measureRepair removes one in every oneIn items from the last node, which replicates all items. It
 // returns the number and size of the lost items, the time from the node's restart until they are
 // repaired, the bytes sent for repair, and the client operations in that period.
-func (c *Cluster) loseAndRegain(tr *traffic, oneIn int) (lost, bytes int, took time.Duration, sent float64, seen phase) {
+func (c *Cluster) measureRepair(tr *traffic, oneIn int) (lost, bytes int, took time.Duration, sent float64, seen phase) {
 	c.t.Helper()
 	last := c.Size() - 1
 	_, b := layout(c.t.(*testing.T), tr.clients[0])
@@ -123,7 +123,7 @@ func (c *Cluster) loseAndRegain(tr *traffic, oneIn int) (lost, bytes int, took t
 			case <-done:
 				return
 			default:
-				p := tr.open(convergeRate, time.Second)
+				p := tr.openLoop(convergeRate, time.Second)
 				seen.samples, seen.lasted = append(seen.samples, p.samples...), seen.lasted+p.lasted
 			}
 		}
@@ -134,10 +134,10 @@ func (c *Cluster) loseAndRegain(tr *traffic, oneIn int) (lost, bytes int, took t
 	})
 	defer end()
 	c.Within(10*time.Minute, "what was lost is back", func() bool {
-		time.Sleep(askEvery) // a scrape costs milliseconds and must not slow the clients
-		return c.sum("starling_repair_items_fetched_total", "starling_repair_items_pushed_total")-mended >= float64(lost)
+		time.Sleep(repairPollInterval) // a scrape costs milliseconds and must not slow the clients
+		return c.sumMetrics("starling_repair_items_fetched_total", "starling_repair_items_pushed_total")-mended >= float64(lost)
 	})
-	took, sent = time.Since(start), c.sum("starling_repair_bytes_total")-before
+	took, sent = time.Since(start), c.sumMetrics("starling_repair_bytes_total")-before
 	end()
 	return lost, bytes, took, sent, seen
 }

@@ -22,7 +22,7 @@ func TestKillAll(t *testing.T) {
 	killed := time.Now()
 	c.Kill9(c.All()...)
 	records := l.finish()
-	t.Logf("until the kill: %s", summary(among(records, time.Time{}, killed)))
+	t.Logf("until the kill: %s", summary(startedBetween(records, time.Time{}, killed)))
 
 	c.Restart(c.All()...)
 	c.WaitReady()

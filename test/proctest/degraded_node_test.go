@@ -11,8 +11,8 @@ import (
 	"github.com/starling-db/starling/test/long"
 )
 
-// TestLoadKilled kills one of five nodes under load. Strict quorums at N=3 must remain available.
-func TestLoadKilled(t *testing.T) {
+// TestLoadWithKilledNode kills one of five nodes under load. Strict quorums at N=3 must remain available.
+func TestLoadWithKilledNode(t *testing.T) {
 	long.Test(t)
 	c := New(t, Options{})
 	tr := newTraffic(c)
@@ -21,27 +21,27 @@ func TestLoadKilled(t *testing.T) {
 	lasts := settle + 3**loadTimeFlag
 	result := make(chan phase, 1)
 	begun := time.Now()
-	go func() { result <- tr.closed(32, *loadTimeFlag+lasts) }()
+	go func() { result <- tr.closedLoop(32, *loadTimeFlag+lasts) }()
 	sleepUntil(t, begun.Add(*loadTimeFlag))
 	killed := time.Now()
 	c.Kill9(2)
 	p := <-result
-	tr.serves()
+	tr.checkAvailable()
 
 	window := p.during(killed, killed.Add(settle))
 	after := p.during(killed.Add(settle), begun.Add(*loadTimeFlag+lasts))
 	t.Logf("before:           %v", p.during(begun, killed))
 	t.Logf("%v after kill: %v%s", settle, window, window.errors())
 	t.Logf("from then on:     %v%s", after, after.errors())
-	after.honest(t)
-	if *strictFiguresFlag && after.share() < 0.999 {
-		t.Errorf("%.3f %% of the operations succeeded with one node dead, want 99.9 %%", 100*after.share())
+	after.checkErrorCodes(t)
+	if *enforceTargetsFlag && after.successRatio() < 0.999 {
+		t.Errorf("%.3f %% of the operations succeeded with one node dead, want 99.9 %%", 100*after.successRatio())
 	}
 }
 
-// slow lets a node run for only 1 ms in every 100 ms, which slows its disk, network and CPU work a
+// slowDown lets a node run for only 1 ms in every 100 ms, which slows its disk, network and CPU work a
 // hundredfold. The returned function restores full speed.
-func (c *Cluster) slow(i int) (quick func()) {
+func (c *Cluster) slowDown(i int) (quick func()) {
 	const runs, rests = time.Millisecond, 99 * time.Millisecond
 	stop := make(chan struct{})
 	var running sync.WaitGroup
@@ -71,10 +71,10 @@ func (c *Cluster) slow(i int) (quick func()) {
 	return quick
 }
 
-// TestLoadSlowed repeatedly slows one of five nodes a hundredfold, and compares throughput and p99
+// TestLoadWithSlowNode repeatedly slows one of five nodes a hundredfold, and compares throughput and p99
 // latency with the healthy periods in between.
-func TestLoadSlowed(t *testing.T) {
-	if !*strictFiguresFlag {
+func TestLoadWithSlowNode(t *testing.T) {
+	if !*enforceTargetsFlag {
 		t.Skip("a measurement: -strict-figures holds it against what is promised")
 	}
 	c := New(t, Options{})
@@ -82,9 +82,9 @@ func TestLoadSlowed(t *testing.T) {
 	const rounds, callers = 3, 32
 	var rates, tails []float64
 	for range rounds {
-		healthy := tr.closed(callers, *loadTimeFlag)
-		quick := c.slow(2)
-		slowed := tr.closed(callers, *loadTimeFlag)
+		healthy := tr.closedLoop(callers, *loadTimeFlag)
+		quick := c.slowDown(2)
+		slowed := tr.closedLoop(callers, *loadTimeFlag)
 		quick()
 		t.Logf("healthy:  %v%s", healthy, healthy.errors())
 		t.Logf("one slow: %v%s", slowed, slowed.errors())

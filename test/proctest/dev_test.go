@@ -20,7 +20,7 @@ import (
 	"github.com/starling-db/starling/test/long"
 )
 
-var devStartsFlag = flag.Int("dev-starts", 3, "how often TestDevBesideLoad starts starling dev")
+var devStartsFlag = flag.Int("dev-starts", 3, "how often TestDevOnBusyMachine starts starling dev")
 
 // burnEnv is the environment variable that, if set to 1, turns the test binary into a busy loop.
 const burnEnv = "STARLING_PROCTEST_BURN"
@@ -33,8 +33,8 @@ func burn() {
 	}
 }
 
-// besideLoad runs two busy-looping processes per CPU until the test ends.
-func besideLoad(t *testing.T) {
+// saturateCPUs runs two busy-looping processes per CPU until the test ends.
+func saturateCPUs(t *testing.T) {
 	t.Helper()
 	self, err := os.Executable()
 	if err != nil {
@@ -52,19 +52,19 @@ func besideLoad(t *testing.T) {
 }
 
 var (
-	devReady = regexp.MustCompile(`Ready after ([0-9.]+ s)`)
-	devFirst = regexp.MustCompile(`(?m)^n1 +([0-9.:]+) `)
+	devReady     = regexp.MustCompile(`Ready after ([0-9.]+ s)`)
+	devFirstAddr = regexp.MustCompile(`(?m)^n1 +([0-9.:]+) `)
 )
 
-// TestDevBesideLoad repeatedly starts `starling dev` on a busy machine. Each cluster must accept a
+// TestDevOnBusyMachine repeatedly starts `starling dev` on a busy machine. Each cluster must accept a
 // put as soon as dev reports that it is ready.
-func TestDevBesideLoad(t *testing.T) {
+func TestDevOnBusyMachine(t *testing.T) {
 	long.Test(t)
 	binary, err := Binary()
 	if err != nil {
 		t.Fatal(err)
 	}
-	besideLoad(t)
+	saturateCPUs(t)
 	for i := 0; i < *devStartsFlag; {
 		dev := &spawn.Process{
 			Name: "dev", Binary: binary, Args: []string{"dev", "--ephemeral"}, Env: spawn.ServerEnviron(),
@@ -78,7 +78,7 @@ func TestDevBesideLoad(t *testing.T) {
 			continue
 		}
 		i++
-		put := exec.Command(binary, "put", "--addr", devFirst.FindStringSubmatch(dev.ReadLog())[1], "greeting", "hello")
+		put := exec.Command(binary, "put", "--addr", devFirstAddr.FindStringSubmatch(dev.ReadLog())[1], "greeting", "hello")
 		put.Env = dev.Env
 		if out, err := put.CombinedOutput(); err != nil {
 			t.Errorf("start %d: a put right after dev was ready: %v: %s\n%s", i, err, out, dev.ReadLog())

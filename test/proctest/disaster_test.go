@@ -28,9 +28,9 @@ var (
 	disasterRate = flag.Int("disaster-rate", 300, "writes a second before that")
 )
 
-// mostLoss is the recovery point objective: the longest period of writes that may be lost when all
+// maxDataLoss is the recovery point objective: the longest period of writes that may be lost when all
 // nodes are destroyed.
-const mostLoss = 5 * time.Second
+const maxDataLoss = 5 * time.Second
 
 // TestDisaster destroys all nodes and their disks at a random time, under load and while single
 // nodes are being killed and restarted. A new cluster of a different size restores the archive. It
@@ -65,12 +65,12 @@ func disaster(t *testing.T, next successor) {
 	_, _, err = cl.CreateBucket(t.Context(), client.Bucket{Name: "counts", Conflict: client.ConflictLWW})
 	must(t, err)
 	w := newCounters(t, c)
-	until, worst, down := w.disturb(c, cl, (time.Duration(mathrand.Int64N(int64(*disasterLoad)))+*disasterLoad)/2)
+	until, worst, down := w.killRandomNodes(c, cl, (time.Duration(mathrand.Int64N(int64(*disasterLoad)))+*disasterLoad)/2)
 	c.Kill9(slices.DeleteFunc(c.All(), func(i int) bool { return i == down })...)
 	lost := time.Now()
 	w.stop()
 	t.Logf("%d writes; the most that could have been lost was %v, at the end %v", w.acked(), worst, lost.Sub(until))
-	if worst > mostLoss {
+	if worst > maxDataLoss {
 		t.Errorf("%v could have been lost", worst)
 	}
 
@@ -109,10 +109,10 @@ type counters struct {
 	writing sync.WaitGroup
 
 	mu     sync.Mutex
-	writes map[string][]count // by key, in order
+	writes map[string][]counterWrite // by key, in order
 }
 
-type count struct {
+type counterWrite struct {
 	n     int
 	begun time.Time
 	acked bool
@@ -123,7 +123,7 @@ type count struct {
 const writers = 60
 
 func newCounters(t *testing.T, c *Cluster) *counters {
-	w := &counters{t: t, done: make(chan struct{}), writes: map[string][]count{}}
+	w := &counters{t: t, done: make(chan struct{}), writes: map[string][]counterWrite{}}
 	cl := c.Client()
 	for i := range writers {
 		w.writing.Go(func() { w.write(cl, strconv.Itoa(i)) })
@@ -142,7 +142,7 @@ func (w *counters) write(cl *client.Client, key string) {
 		}
 		begun := time.Now()
 		written, err := cl.Put(w.t.Context(), "counts", client.NewKey(key, ""), []byte(strconv.Itoa(n)), client.Timeout(3*time.Second))
-		one := count{n: n, begun: begun, acked: err == nil}
+		one := counterWrite{n: n, begun: begun, acked: err == nil}
 		if err == nil {
 			one.dot = written.Dot
 		}
@@ -168,10 +168,10 @@ func (w *counters) acked() (n int) {
 	return n
 }
 
-// disturb periodically kills and restarts a random node. It returns the time up to which the
+// killRandomNodes periodically kills and restarts a random node. It returns the time up to which the
 // archive is complete, the largest archive lag observed, and the index of the node that is still
 // down, or -1.
-func (w *counters) disturb(c *Cluster, cl *client.Client, length time.Duration) (until time.Time, worst time.Duration, down int) {
+func (w *counters) killRandomNodes(c *Cluster, cl *client.Client, length time.Duration) (until time.Time, worst time.Duration, down int) {
 	down = -1
 	next := time.Now().Add(5 * time.Second)
 	for end := time.Now().Add(length); time.Now().Before(end); time.Sleep(200 * time.Millisecond) {

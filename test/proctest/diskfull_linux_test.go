@@ -67,8 +67,8 @@ func (d *smallDisk) fill(leave int64) {
 	}
 }
 
-// ballast reports whether the node's ballast file has disk space allocated.
-func (d *smallDisk) ballast() bool {
+// hasBallast reports whether the node's ballast file has disk space allocated.
+func (d *smallDisk) hasBallast() bool {
 	info, err := os.Stat(filepath.Join(d.dir, "ballast"))
 	if err != nil {
 		return false
@@ -76,8 +76,8 @@ func (d *smallDisk) ballast() bool {
 	return info.Sys().(*syscall.Stat_t).Blocks*512 >= 1<<20
 }
 
-// empty removes the filler file.
-func (d *smallDisk) empty() {
+// removeFiller removes the filler file.
+func (d *smallDisk) removeFiller() {
 	d.t.Helper()
 	if err := os.Remove(filepath.Join(d.dir, "foreign")); err != nil {
 		d.t.Fatal(err)
@@ -117,10 +117,10 @@ func (f *fullDisk) mustPut(cl *client.Client, bucket, key string, opts ...client
 	}
 }
 
-// only returns the nth key of which the victim holds the only copy.
-func (f *fullDisk) only(nth int) string {
+// victimOnlyKey returns the nth key of which the victim holds the only copy.
+func (f *fullDisk) victimOnlyKey(nth int) string {
 	f.t.Helper()
-	id := f.id()
+	id := f.victimID()
 	for i := 0; ; i++ {
 		key := fmt.Sprint("only", i)
 		owners := f.epoch.Base.Owners(f.epoch.Base.PartitionOf(ring.TokenOf(f.single.ID, []byte(key))), 1)
@@ -133,7 +133,7 @@ func (f *fullDisk) only(nth int) string {
 	}
 }
 
-func (f *fullDisk) id() ring.NodeID {
+func (f *fullDisk) victimID() ring.NodeID {
 	f.t.Helper()
 	st, err := f.all.Status(context.Background())
 	if err != nil {
@@ -198,11 +198,11 @@ func TestFullDisk(t *testing.T) {
 		}
 		return m["starling_"+name]
 	}
-	f.Within(WaitTimeout, "the ballast is there", f.disk.ballast)
+	f.Within(WaitTimeout, "the ballast is there", f.disk.hasBallast)
 	for i := range 20 {
 		f.mustPut(f.all, bucket, fmt.Sprint("before", i), client.Strict())
 	}
-	f.mustPut(f.all, singleBucket, f.only(0), client.Strict())
+	f.mustPut(f.all, singleBucket, f.victimOnlyKey(0), client.Strict())
 
 	f.disk.fill(reserve - 4<<20)
 	took := f.Within(WaitTimeout, "the node notices", func() bool { return figure("disk_full") == 1 })
@@ -210,7 +210,7 @@ func TestFullDisk(t *testing.T) {
 	if took > 2*time.Second {
 		t.Errorf("noticed after %v", took)
 	}
-	f.wantRefused(f.only(1))
+	f.wantRefused(f.victimOnlyKey(1))
 	f.readAll()
 	for i := range 20 { // writes sent to the full node succeed too
 		f.mustPut(f.one, bucket, fmt.Sprint("full", i), client.Strict())
@@ -223,15 +223,15 @@ func TestFullDisk(t *testing.T) {
 	f.readAll()
 	f.Kill9(f.victim)
 	f.disk.fill(0) // the node may have freed the WAL of a flushed memtable in the meantime
-	if left := f.disk.free(); left > 0 || !f.disk.ballast() {
-		t.Errorf("%d bytes are free when the node starts, and the ballast is there: %t", left, f.disk.ballast())
+	if left := f.disk.free(); left > 0 || !f.disk.hasBallast() {
+		t.Errorf("%d bytes are free when the node starts, and the ballast is there: %t", left, f.disk.hasBallast())
 	}
 	f.Restart(f.victim)
 	f.WaitReady()
-	if f.disk.ballast() {
+	if f.disk.hasBallast() {
 		t.Error("the node started on the full disk without the room of its ballast")
 	}
-	f.wantRefused(f.only(1))
+	f.wantRefused(f.victimOnlyKey(1))
 	f.readAll()
 	for i := range 20 {
 		f.mustPut(f.all, bucket, fmt.Sprint("restarted", i), client.Strict())
@@ -240,13 +240,13 @@ func TestFullDisk(t *testing.T) {
 		t.Error("no refusals are counted")
 	}
 
-	f.disk.empty()
+	f.disk.removeFiller()
 	resumed := time.Now()
 	took = f.Within(WaitTimeout, "writes go on by themselves", func() bool {
-		return f.put(f.all, singleBucket, f.only(1), client.Strict()) == nil
+		return f.put(f.all, singleBucket, f.victimOnlyKey(1), client.Strict()) == nil
 	})
 	t.Logf("writes went on after %v", took)
-	f.Within(WaitTimeout, "the ballast is made again", f.disk.ballast)
+	f.Within(WaitTimeout, "the ballast is made again", f.disk.hasBallast)
 	awaitNoHints(f.Cluster, f.all, resumed)
 	f.readAll()
 	t.Logf("every owner holds the same versions of %d items", compareDisks(t, f.Cluster, f.all))

@@ -20,7 +20,7 @@ func awaitNoHints(c *Cluster, cl *client.Client, start time.Time) {
 	if _, err := workload.WaitForHandoff(context.Background(), cl, 2*WaitTimeout); err != nil {
 		c.t.Fatal(err)
 	}
-	inBound(c.t, "hints were drained", time.Since(start), drainBound)
+	checkDuration(c.t, "hints were drained", time.Since(start), drainBound)
 }
 
 // disk holds a stopped node's items of one bucket, by range key.
@@ -69,11 +69,11 @@ func layout(t *testing.T, cl *client.Client) (*ring.Epoch, client.Bucket) {
 	return nil, client.Bucket{}
 }
 
-// mendByReading triggers read repair on all owners for writes made just before nodes were killed.
+// forceReadRepair triggers read repair on all owners for writes made just before nodes were killed.
 // If the coordinator is killed together with an owner that has not stored the write, no hint
 // exists, and only a read detects the difference. Earlier and later writes must converge without
 // reads.
-func mendByReading(t *testing.T, c *Cluster, cl *client.Client, records []*record) {
+func forceReadRepair(t *testing.T, c *Cluster, cl *client.Client, records []*record) {
 	t.Helper()
 	for range 2 { // the second pass waits for the asynchronous repairs of the first
 		readAll(t, cl, records)

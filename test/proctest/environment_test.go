@@ -18,7 +18,7 @@ import (
 // Nodes must survive common operating conditions: the log reader exits, the terminal closes, many
 // idle clients meet a low file descriptor limit, and client variables are set in the environment.
 // After SIGHUP, from the terminal or logrotate, the audit log must continue in a new file.
-func TestOrdinaryTroubles(t *testing.T) {
+func TestSurvivesCommonHostConditions(t *testing.T) {
 	long.Test(t)
 	c := New(t, Options{Nodes: 3})
 	for i := range c.Size() {

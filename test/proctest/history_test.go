@@ -14,8 +14,8 @@ import (
 	"github.com/starling-db/starling/test/workload"
 )
 
-// began is the origin of all times in a history.
-var began = time.Now()
+// historyStart is the origin of all times in a history.
+var historyStart = time.Now()
 
 // readAll builds a history from the records and reads each item's final state, from all owners
 // unless opts override that. It retries reads while the cluster recovers.
@@ -24,7 +24,7 @@ func readAll(t *testing.T, cl *client.Client, records []*record, opts ...client.
 	run := &history.Run{Buckets: map[string]history.Bucket{bucket: {Policy: history.Siblings, N: 3}}}
 	for _, r := range records {
 		op := r.Op
-		op.Start, op.End = r.start.Sub(began), r.end.Sub(began)
+		op.Start, op.End = r.start.Sub(historyStart), r.end.Sub(historyStart)
 		run.Ops = append(run.Ops, op)
 	}
 	slices.SortStableFunc(run.Ops, func(a, b history.Op) int { return cmp.Compare(a.End, b.End) })

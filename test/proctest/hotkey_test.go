@@ -22,7 +22,7 @@ func BenchmarkHotKey(b *testing.B) {
 	c := New(b, Options{Nodes: 3})
 	cl, key := c.Client(), client.NewKey("hot", "")
 	cost := func() (cpu, log float64) {
-		return c.sum("process_cpu_seconds_total"), c.sum("starling_storage_wal_written_bytes_total")
+		return c.sumMetrics("process_cpu_seconds_total"), c.sumMetrics("starling_storage_wal_written_bytes_total")
 	}
 	written := 0
 	writeUntil := func(n int) {

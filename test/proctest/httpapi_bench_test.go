@@ -67,7 +67,7 @@ func compareServerCPU(b *testing.B, c *Cluster, calls [2]apiBenchCall, op string
 }
 
 func serverMicrosPerCall(b *testing.B, c *Cluster, call apiBenchCall, value []byte) float64 {
-	before := c.sum("process_cpu_seconds_total")
+	before := c.sumMetrics("process_cpu_seconds_total")
 	var callers errgroup.Group
 	for caller := range apiBenchCallers {
 		callers.Go(func() (err error) {
@@ -82,7 +82,7 @@ func serverMicrosPerCall(b *testing.B, c *Cluster, call apiBenchCall, value []by
 	if err := callers.Wait(); err != nil {
 		b.Fatal(err)
 	}
-	return (c.sum("process_cpu_seconds_total") - before) * 1e6 / (apiBenchCallers * apiBenchCalls)
+	return (c.sumMetrics("process_cpu_seconds_total") - before) * 1e6 / (apiBenchCallers * apiBenchCalls)
 }
 
 func callOverGRPC(b *testing.B, addr string) apiBenchCall {

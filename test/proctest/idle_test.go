@@ -22,26 +22,26 @@ var idleFlag = flag.Int("idle", 10_000, "how many connections of BenchmarkIdleHa
 
 const (
 	idleReaders = 16
-	// idleFor is the duration of a read measurement. Nodes time out handshakes after 5 s.
-	idleFor = 2500 * time.Millisecond
+	// readPhaseDuration is the duration of a read measurement. Nodes time out handshakes after 5 s.
+	readPhaseDuration = 2500 * time.Millisecond
 )
 
 // BenchmarkIdleHandshakes measures reads while many connections are stalled in the TLS handshake.
 // Each iteration measures once without and once with these connections.
 func BenchmarkIdleHandshakes(b *testing.B) {
-	c, security, cl := startRead(b)
+	c, security, cl := startReadBenchmark(b)
 	var alone, beside []time.Duration
 	var connect time.Duration // longest time for a new client to connect and read
 	open := 0
 	for b.Loop() {
-		alone = append(alone, reads(b, cl)...)
-		idle := sitIdle(b, c.Node(0).Client, *idleFlag)
+		alone = append(alone, measureReads(b, cl)...)
+		idle := openStalledHandshakes(b, c.Node(0).Client, *idleFlag)
 		began := time.Now()
 		_, err := c.ClientFor([]string{c.Node(0).Client}, client.WithTLS(security)).Get(b.Context(), "default", client.NewKey("1", ""))
 		must(b, err)
 		connect = max(connect, time.Since(began))
-		beside = append(beside, reads(b, cl)...)
-		open += stillOpen(idle)
+		beside = append(beside, measureReads(b, cl)...)
+		open += countOpenAndClose(idle)
 	}
 	reportReads(b, alone, "alone")
 	reportReads(b, beside, "beside-idle")
@@ -54,11 +54,11 @@ func BenchmarkIdleHandshakes(b *testing.B) {
 // interleaved with baseline runs that only read.
 func BenchmarkWrongPasswords(b *testing.B) {
 	const guessers = 64
-	_, _, cl := startRead(b)
+	_, _, cl := startReadBenchmark(b)
 	var alone, beside []time.Duration
 	var guesses atomic.Int64
 	for b.Loop() {
-		alone = append(alone, reads(b, cl)...)
+		alone = append(alone, measureReads(b, cl)...)
 		var wg sync.WaitGroup
 		var over atomic.Bool
 		for i := range guessers {
@@ -74,24 +74,24 @@ func BenchmarkWrongPasswords(b *testing.B) {
 				}
 			})
 		}
-		beside = append(beside, reads(b, cl)...)
+		beside = append(beside, measureReads(b, cl)...)
 		over.Store(true)
 		wg.Wait()
 	}
 	reportReads(b, alone, "alone")
 	reportReads(b, beside, "beside-guesses")
-	b.ReportMetric(float64(guesses.Load())/float64(b.N)/idleFor.Seconds(), "guesses/s")
+	b.ReportMetric(float64(guesses.Load())/float64(b.N)/readPhaseDuration.Seconds(), "guesses/s")
 	b.ReportMetric(0, "ns/op")
 }
 
 func reportReads(b *testing.B, took []time.Duration, name string) {
 	slices.Sort(took)
 	b.ReportMetric(float64(took[len(took)*99/100])/float64(time.Millisecond), "ms-p99-"+name)
-	b.ReportMetric(float64(len(took))/float64(b.N)/idleFor.Seconds(), "reads/s-"+name)
+	b.ReportMetric(float64(len(took))/float64(b.N)/readPhaseDuration.Seconds(), "reads/s-"+name)
 }
 
-// startRead starts one node with TLS and stores 100 items to read.
-func startRead(b *testing.B) (*Cluster, *tls.Config, *client.Client) {
+// startReadBenchmark starts one node with TLS and stores 100 items to read.
+func startReadBenchmark(b *testing.B) (*Cluster, *tls.Config, *client.Client) {
 	b.Helper()
 	c := New(b, Options{Nodes: 1})
 	certs := c.makeCerts("init", "--cluster", c.Name)
@@ -108,16 +108,16 @@ func startRead(b *testing.B) (*Cluster, *tls.Config, *client.Client) {
 		_, err := cl.Set(b.Context(), "default", client.NewKey(fmt.Sprint(i), ""), []byte("x"))
 		must(b, err)
 	}
-	reads(b, cl) // warm up
+	measureReads(b, cl) // warm up
 	return c, security, cl
 }
 
-// reads runs concurrent readers for a fixed period and returns the latency of each read.
-func reads(b *testing.B, cl *client.Client) (took []time.Duration) {
+// measureReads runs concurrent readers for a fixed period and returns the latency of each read.
+func measureReads(b *testing.B, cl *client.Client) (took []time.Duration) {
 	b.Helper()
 	var mu sync.Mutex
 	var wg sync.WaitGroup
-	end := time.Now().Add(idleFor)
+	end := time.Now().Add(readPhaseDuration)
 	for caller := range idleReaders {
 		wg.Go(func() {
 			var own []time.Duration
@@ -139,8 +139,8 @@ func reads(b *testing.B, cl *client.Client) (took []time.Duration) {
 	return took
 }
 
-// sitIdle opens n connections that start a TLS handshake and then stall.
-func sitIdle(b *testing.B, addr string, n int) []net.Conn {
+// openStalledHandshakes opens n connections that start a TLS handshake and then stall.
+func openStalledHandshakes(b *testing.B, addr string, n int) []net.Conn {
 	b.Helper()
 	all := make([]net.Conn, n)
 	var next atomic.Int64
@@ -164,8 +164,8 @@ func sitIdle(b *testing.B, addr string, n int) []net.Conn {
 	return all
 }
 
-// stillOpen closes the connections and returns how many the node had kept open.
-func stillOpen(all []net.Conn) int {
+// countOpenAndClose closes the connections and returns how many the node had kept open.
+func countOpenAndClose(all []net.Conn) int {
 	var open atomic.Int64
 	var wg sync.WaitGroup
 	for _, conn := range all {

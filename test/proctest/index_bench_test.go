@@ -48,7 +48,7 @@ func BenchmarkIndexLookup(b *testing.B) {
 func BenchmarkIndexFanOut(b *testing.B) {
 	cost := func(nodes int) func() float64 {
 		c := New(b, Options{Nodes: nodes, Name: fmt.Sprint("index", nodes)})
-		return lookupCost(b, c, 1000, func() float64 { return 1e6 * c.sum("process_cpu_seconds_total") })
+		return lookupCost(b, c, 1000, func() float64 { return 1e6 * c.sumMetrics("process_cpu_seconds_total") })
 	}
 	compareIndexCosts(b, cost(3), cost(9))
 }

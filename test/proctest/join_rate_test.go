@@ -57,7 +57,7 @@ func join(t *testing.T, n *Node, c *Cluster, cl *client.Client, most float64) {
 		}
 		return err == nil
 	}, func() string { return fmt.Sprint(err) })
-	began, busy := time.Now(), c.busy(n)
+	began, busy := time.Now(), c.cpuSeconds(n)
 	bytes := 0.0
 	c.Within(10*time.Minute, "it has what it owns", func() bool {
 		time.Sleep(80 * time.Millisecond) // frequent scrapes would distort the measurement
@@ -67,18 +67,18 @@ func join(t *testing.T, n *Node, c *Cluster, cl *client.Client, most float64) {
 	})
 	took := time.Since(began)
 	rate := bytes / took.Seconds()
-	t.Logf("%.1f MB in %v: %.1f MB/s, with %.1f s of processor time of all nodes", bytes/1e6, took.Round(time.Millisecond), rate/1e6, c.busy(n)-busy)
+	t.Logf("%.1f MB in %v: %.1f MB/s, with %.1f s of processor time of all nodes", bytes/1e6, took.Round(time.Millisecond), rate/1e6, c.cpuSeconds(n)-busy)
 	if most > 0 && rate > 1.1*most {
 		t.Errorf("%.1f MB/s, and %.1f were allowed", rate/1e6, most/1e6)
 	}
 }
 
-// busy returns the total CPU seconds used by the cluster's nodes and n.
-func (c *Cluster) busy(n *Node) float64 {
+// cpuSeconds returns the total CPU seconds used by the cluster's nodes and n.
+func (c *Cluster) cpuSeconds(n *Node) float64 {
 	const name = "process_cpu_seconds_total"
 	figures, err := probe.Metrics(c.t.Context(), n)
 	if err != nil {
 		c.t.Fatal(err)
 	}
-	return c.sum(name) + figures[name]
+	return c.sumMetrics(name) + figures[name]
 }

@@ -22,8 +22,8 @@ const (
 	// An operation is excluded if it was in flight between stallBefore before and stallAfter after
 	// an observed stall.
 	stallBefore, stallAfter = 15 * time.Millisecond, 25 * time.Millisecond
-	// stallLeast is the minimum CPU time between two polls that counts as a stall.
-	stallLeast = 300 * time.Microsecond
+	// minStall is the minimum CPU time between two polls that counts as a stall.
+	minStall = 300 * time.Microsecond
 )
 
 // stalls records the times at which the kernel thread was seen to have run.
@@ -44,14 +44,14 @@ func watchStalls(t *testing.T) *stalls {
 	stop, done := make(chan struct{}), make(chan struct{})
 	go func() {
 		defer close(done)
-		for last := ranFor(file); ; {
+		for last := threadCPUTime(file); ; {
 			select {
 			case <-tick.C:
 			case <-stop:
 				return
 			}
-			now := ranFor(file)
-			if now-last >= stallLeast {
+			now := threadCPUTime(file)
+			if now-last >= minStall {
 				s.mu.Lock()
 				s.at = append(s.at, time.Now())
 				s.mu.Unlock()
@@ -73,7 +73,7 @@ func threadNamed(t *testing.T, name string) (schedstat string) {
 	for _, file := range names {
 		if b, err := os.ReadFile(file); err == nil && strings.TrimSpace(string(b)) == name {
 			schedstat = filepath.Join(filepath.Dir(file), "schedstat")
-			if ranFor(schedstat) == 0 {
+			if threadCPUTime(schedstat) == 0 {
 				t.Fatalf("%s doesn't say how long %s has run", schedstat, name)
 			}
 			return schedstat
@@ -83,8 +83,8 @@ func threadNamed(t *testing.T, name string) (schedstat string) {
 	return ""
 }
 
-// ranFor returns a thread's total CPU time from its schedstat file.
-func ranFor(schedstat string) time.Duration {
+// threadCPUTime returns a thread's total CPU time from its schedstat file.
+func threadCPUTime(schedstat string) time.Duration {
 	b, _ := os.ReadFile(schedstat)
 	ns, _, _ := strings.Cut(string(b), " ")
 	n, _ := strconv.ParseInt(ns, 10, 64)

@@ -13,9 +13,9 @@ import (
 	"github.com/starling-db/starling/test/long"
 )
 
-// TestLinesKilled kills each of three nodes in turn while clients increment numbers in a
+// TestLinearizableAddsSurviveKills kills each of three nodes in turn while clients increment numbers in a
 // linearizable bucket. No increment may fail or be applied twice.
-func TestLinesKilled(t *testing.T) {
+func TestLinearizableAddsSurviveKills(t *testing.T) {
 	long.Test(t)
 	const callers, numbers = 16, 8
 	c := New(t, Options{Nodes: 3})
@@ -56,7 +56,7 @@ func TestLinesKilled(t *testing.T) {
 	}
 	stop()
 	adding.Wait()
-	inBound(t, "the slowest addition was done", slowest, 1500*time.Millisecond)
+	checkDuration(t, "the slowest addition was done", slowest, 1500*time.Millisecond)
 	cl, all := c.Client(), int64(0)
 	for at, want := range added {
 		all += want

@@ -40,18 +40,18 @@ type loadOptions struct {
 	writers int // defaults to 16
 	// put and get are options of every call.
 	put, get []client.CallOption
-	// insist retries an unacknowledged write with the same request ID until the retry timeout.
-	insist bool
+	// retryUntilAcked retries an unacknowledged write with the same request ID until the retry timeout.
+	retryUntilAcked bool
 	// pause is the delay between consecutive writes of a writer.
 	pause time.Duration
 	// keys limits each writer to this many private keys, which it overwrites. Zero means no limit.
 	keys int
-	// forget discards the records, for long-running loads.
-	forget bool
+	// discardRecords discards the records, for long-running loads.
+	discardRecords bool
 }
 
-// giveUp is how long a writer retries a write. It is well below the lifetime of a request ID.
-const giveUp = 40 * time.Second
+// retryTimeout is how long a writer retries a write. It is well below the lifetime of a request ID.
+const retryTimeout = 40 * time.Second
 
 const sharedKeys = 32
 
@@ -103,14 +103,14 @@ func (l *load) write(ctx context.Context, writer int, cl *client.Client) {
 		}
 		r, opts := newRecord(key, value), slices.Clone(l.o.put)
 		if l.o.keys > 0 || n%3 == 2 {
-			seen, ok := l.look(ctx, cl, r)
+			seen, ok := l.readContext(ctx, cl, r)
 			if !ok {
 				continue
 			}
 			opts = append(opts, client.WithContext(seen))
 		}
 		l.put(ctx, cl, r, opts)
-		if !l.o.forget {
+		if !l.o.discardRecords {
 			l.mu.Lock()
 			l.records = append(l.records, r)
 			l.mu.Unlock()
@@ -119,8 +119,8 @@ func (l *load) write(ctx context.Context, writer int, cl *client.Client) {
 	}
 }
 
-// look reads r's key, records the observed versions in r and returns their context.
-func (l *load) look(ctx context.Context, cl *client.Client, r *record) (client.Context, bool) {
+// readContext reads r's key, records the observed versions in r and returns their context.
+func (l *load) readContext(ctx context.Context, cl *client.Client, r *record) (client.Context, bool) {
 	got, err := cl.Get(ctx, bucket, r.key, l.o.get...)
 	if err != nil {
 		time.Sleep(10 * time.Millisecond)
@@ -152,8 +152,8 @@ func (l *load) put(ctx context.Context, cl *client.Client, r *record, opts []cli
 			l.acked.Add(1)
 			return
 		}
-		r.note(err)
-		if !l.o.insist || r.took() > giveUp {
+		r.recordFailure(err)
+		if !l.o.retryUntilAcked || r.took() > retryTimeout {
 			l.failed.Add(1)
 			return
 		}
@@ -161,8 +161,8 @@ func (l *load) put(ctx context.Context, cl *client.Client, r *record, opts []cli
 	}
 }
 
-// note records a failed attempt. If any attempt has an unknown outcome, so does the write.
-func (r *record) note(err error) {
+// recordFailure records a failed attempt. If any attempt has an unknown outcome, so does the write.
+func (r *record) recordFailure(err error) {
 	var e *client.Error
 	untouched := errors.Is(err, client.ErrUnavailable) || errors.Is(err, client.ErrConnect) || errors.Is(err, client.ErrOverloaded)
 	if !errors.As(err, &e) || !untouched {
@@ -171,8 +171,8 @@ func (r *record) note(err error) {
 	r.err = err
 }
 
-// longest returns a copy of records sorted by descending latency.
-func longest(records []*record) []*record {
+// slowestFirst returns a copy of records sorted by descending latency.
+func slowestFirst(records []*record) []*record {
 	sorted := slices.Clone(records)
 	slices.SortFunc(sorted, func(a, b *record) int { return int(b.took() - a.took()) })
 	return sorted
@@ -184,7 +184,7 @@ func summary(records []*record) string {
 	for _, r := range records {
 		by[r.Outcome]++
 	}
-	s := longest(records)
+	s := slowestFirst(records)
 	if len(s) == 0 {
 		return "no writes"
 	}
@@ -193,8 +193,8 @@ func summary(records []*record) string {
 		s[len(s)/100].took().Round(time.Microsecond), s[0].took().Round(time.Millisecond), s[0].Attempts, s[0].key)
 }
 
-// among returns the records that began in [from, to].
-func among(records []*record, from, to time.Time) []*record {
+// startedBetween returns the records that began in [from, to].
+func startedBetween(records []*record, from, to time.Time) []*record {
 	var out []*record
 	for _, r := range records {
 		if !r.start.Before(from) && !r.start.After(to) {

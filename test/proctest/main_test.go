@@ -11,15 +11,15 @@ import (
 )
 
 var (
-	awayFlag = flag.Duration("away", 8*time.Second, "how long the tests keep killed and stopped nodes away")
-	soakFlag = flag.Duration("soak", 0, "how long TestSoak runs; 0: not at all")
+	downtimeFlag = flag.Duration("away", 8*time.Second, "how long the tests keep killed and stopped nodes away")
+	soakFlag     = flag.Duration("soak", 0, "how long TestSoak runs; 0: not at all")
 )
 
-// exitGrew is the exit code used when the soak test detects a leak.
-const exitGrew = 9
+// exitLeak is the exit code used when the soak test detects a leak.
+const exitLeak = 9
 
-// soakGrew is set by TestSoak.
-var soakGrew bool
+// soakLeaked is set by TestSoak.
+var soakLeaked bool
 
 func TestMain(m *testing.M) {
 	if os.Getenv(burnEnv) == "1" {
@@ -29,8 +29,8 @@ func TestMain(m *testing.M) {
 	if err := RemoveBinary(); err != nil {
 		fmt.Fprintln(os.Stderr, err)
 	}
-	if soakGrew {
-		code = exitGrew
+	if soakLeaked {
+		code = exitLeak
 	}
 	os.Exit(code)
 }

@@ -12,51 +12,51 @@ import (
 // overloadMemory is the limit on a node's resident bytes, given the small buffers in these tests.
 const overloadMemory = 256 << 20
 
-// TestLoadOver offers a cluster four times its peak throughput. The cluster must shed the excess
+// TestLoadShedding offers a cluster four times its peak throughput. The cluster must shed the excess
 // load, keep its memory bounded, and serve requests afterward. With -strict-figures the test runs
 // three times, and the cluster must also sustain most of its peak throughput and soon return to its
 // earlier latency.
-func TestLoadOver(t *testing.T) {
+func TestLoadShedding(t *testing.T) {
 	long.Test(t)
 	c := New(t, Options{})
 	tr := newTraffic(c)
 	all, finish := sampleAll(c)
 	const callers = 128
 	rounds := 1
-	if *strictFiguresFlag {
+	if *enforceTargetsFlag {
 		rounds = 3
 	}
-	peak := tr.closed(callers, *loadTimeFlag).rate()
-	calm := tr.open(peak/5, *loadTimeFlag)
+	peak := tr.closedLoop(callers, *loadTimeFlag).rate()
+	calm := tr.openLoop(peak/5, *loadTimeFlag)
 	t.Logf("calm:  %v%s", calm, calm.errors())
 	var shares []float64
 	var recovered time.Duration
 	for range rounds {
-		full := tr.closed(callers, *loadTimeFlag)
-		over := tr.open(4*full.rate(), *loadTimeFlag)
+		full := tr.closedLoop(callers, *loadTimeFlag)
+		over := tr.openLoop(4*full.rate(), *loadTimeFlag)
 		t.Logf("peak:  %v%s", full, full.errors())
 		t.Logf("over:  %v%s", over, over.errors())
 		shares = append(shares, over.rate()/full.rate())
-		over.honest(t)
-		if *strictFiguresFlag {
-			recovered = max(recovered, recovery(t, tr, peak/5, calm))
+		over.checkErrorCodes(t)
+		if *enforceTargetsFlag {
+			recovered = max(recovered, waitForRecovery(t, tr, peak/5, calm))
 		}
-		tr.serves()
+		tr.checkAvailable()
 	}
 	finish()
 	most := 0.0
 	for _, s := range all {
-		for _, row := range s.of {
+		for _, row := range s.rows {
 			most = max(most, row[0])
 		}
 	}
 	t.Logf("at 4 times the peak %.2f of it was done; %.2f", median(shares), shares)
-	if *strictFiguresFlag {
+	if *enforceTargetsFlag {
 		t.Logf("as calm as before %v after the load", recovered.Round(time.Millisecond))
 	}
 	t.Logf("a node took %.0f MiB at most", most/(1<<20))
 	const least = 0.8
-	if got := median(shares); *strictFiguresFlag && got < least {
+	if got := median(shares); *enforceTargetsFlag && got < least {
 		t.Errorf("at 4 times the peak %.2f of it was done, want %.2f", got, least)
 	}
 	if most > overloadMemory {
@@ -64,17 +64,17 @@ func TestLoadOver(t *testing.T) {
 	}
 }
 
-// recovery returns the time until a light load is again served as in the baseline phase before. The
+// waitForRecovery returns the time until a light load is again served as in the baseline phase before. The
 // p99 of so few operations is noisy, so it may be up to three times the baseline or 50 ms,
 // whichever is greater.
-func recovery(t *testing.T, tr *traffic, rate float64, before phase) time.Duration {
+func waitForRecovery(t *testing.T, tr *traffic, rate float64, before phase) time.Duration {
 	t.Helper()
 	const limit, window = 30 * time.Second, time.Second
 	begun := time.Now()
 	for {
 		at := time.Now()
-		now := tr.open(rate, window)
-		if now.share() > 0.99 && now.percentile(0.99) <= max(3*before.percentile(0.99), 50*time.Millisecond) {
+		now := tr.openLoop(rate, window)
+		if now.successRatio() > 0.99 && now.percentile(0.99) <= max(3*before.percentile(0.99), 50*time.Millisecond) {
 			return at.Sub(begun)
 		}
 		if time.Since(begun) > limit {

@@ -32,8 +32,8 @@ func shellBlocks(t *testing.T, page string) (blocks []string) {
 	return blocks
 }
 
-// elsewhere lists the README commands that other tests cover, or that run the tests.
-var elsewhere = []string{
+// commandsTestedElsewhere lists the README commands that other tests cover, or that run the tests.
+var commandsTestedElsewhere = []string{
 	"go run ./cmd/starling tour\n",                             // internal/cli: TestTour
 	"docker compose -f deploy/docker-compose.yml up --build\n", // test/chaos: TestShippedCluster
 	"./scripts/test\n",
@@ -44,7 +44,7 @@ func TestReadme(t *testing.T) {
 	long.Test(t)
 	const starling = "go run ./cmd/starling "
 	blocks := slices.DeleteFunc(shellBlocks(t, "README.md"), func(block string) bool {
-		return slices.Contains(elsewhere, block)
+		return slices.Contains(commandsTestedElsewhere, block)
 	})
 	if len(blocks) != 4 || blocks[0] != starling+"dev\n" {
 		t.Fatalf("want dev and three blocks of client commands, got %q", blocks)
@@ -122,7 +122,7 @@ func startDevShell(t *testing.T) (run func(script string) (output string)) {
 		script = strings.ReplaceAll(script, "127.0.0.1:7404", devAPI.FindStringSubmatch(dev.ReadLog())[1])
 		script = strings.ReplaceAll(script, "curl ", "curl -fsS --noproxy '*' ")
 		cmd := exec.CommandContext(t.Context(), "bash", "-e", "-c", `starling() { "$0" "$@"; }; `+script, binary)
-		cmd.Env = append(spawn.ServerEnviron(), "STARLING_ADDR="+devFirst.FindStringSubmatch(dev.ReadLog())[1])
+		cmd.Env = append(spawn.ServerEnviron(), "STARLING_ADDR="+devFirstAddr.FindStringSubmatch(dev.ReadLog())[1])
 		out, err := cmd.CombinedOutput()
 		if err != nil {
 			t.Fatalf("%s: %v: %s", script, err, out)
@@ -131,8 +131,8 @@ func startDevShell(t *testing.T) (run func(script string) (output string)) {
 	}
 }
 
-// TestTourByHand runs all commands of docs/start/tour.md in one shell.
-func TestTourByHand(t *testing.T) {
+// TestTourPage runs all commands of docs/start/tour.md in one shell.
+func TestTourPage(t *testing.T) {
 	long.Test(t)
 	root, err := filepath.Abs("../..")
 	if err != nil {

@@ -26,35 +26,35 @@ var everyStageFlag = flag.Bool("every-stage", false, "TestKillDuringRebalance ki
 // ringChange describes one kind of topology change.
 type ringChange struct {
 	name string
-	// ask starts or kills nodes as the change requires, and returns the change to stage.
-	ask func(m *moving) client.RingChange
-	// is reports whether the ring reflects the change.
-	is func(r *client.RingDescription, c client.RingChange) bool
-	// at lists the stages to test without -every-stage. Changes that must wait for a node to be
+	// setUp starts or kills nodes as the change requires, and returns the change to stage.
+	setUp func(m *rebalanceCluster) client.RingChange
+	// isApplied reports whether the ring reflects the change.
+	isApplied func(r *client.RingDescription, c client.RingChange) bool
+	// defaultStages lists the stages to test without -every-stage. Changes that must wait for a node to be
 	// declared dead take several seconds longer.
-	at []string
+	defaultStages []string
 }
 
 var ringChanges = []ringChange{
-	{"join", joins, hasMember, []string{"pulling"}},
-	{"weight", func(m *moving) client.RingChange {
+	{"join", prepareJoin, hasMember, []string{"pulling"}},
+	{"weight", func(m *rebalanceCluster) client.RingChange {
 		return client.RingChange{Kind: client.WeighNode, Node: "n2", Weight: memberOf(m.ring(), "n2").Weight%3 + 1}
 	}, func(r *client.RingDescription, c client.RingChange) bool {
 		return memberOf(r, c.Node).Weight == c.Weight
 	}, []string{"complete"}},
-	{"zone", func(m *moving) client.RingChange {
+	{"zone", func(m *rebalanceCluster) client.RingChange {
 		zone := "near" // the zone of all other nodes
 		if memberOf(m.ring(), "n3").Zone == zone {
 			zone = "far"
 		}
 		return client.RingChange{Kind: client.MoveNode, Node: "n3", Zone: zone}
 	}, func(r *client.RingDescription, c client.RingChange) bool { return memberOf(r, c.Node).Zone == c.Zone }, nil},
-	{"split", func(m *moving) client.RingChange {
+	{"split", func(m *rebalanceCluster) client.RingChange {
 		return client.RingChange{Kind: client.SplitPartitions, Partitions: 2 * m.ring().Partitions}
 	}, func(r *client.RingDescription, c client.RingChange) bool { return r.Partitions == c.Partitions }, []string{"staged"}},
 	// Any resulting ring is valid, because the rebalance may finish before the abort.
-	{"abort", joins, func(*client.RingDescription, client.RingChange) bool { return true }, []string{"decided"}},
-	{"replace", func(m *moving) client.RingChange {
+	{"abort", prepareJoin, func(*client.RingDescription, client.RingChange) bool { return true }, []string{"decided"}},
+	{"replace", func(m *rebalanceCluster) client.RingChange {
 		n := m.nodes[0]
 		n.Kill()
 		m.must(os.RemoveAll(n.Dir))
@@ -64,12 +64,12 @@ var ringChanges = []ringChange{
 		m.must(n.Start())
 		return client.RingChange{Kind: client.ReplaceNode, Node: n.Name}
 	}, hasMember, nil},
-	{"leave", func(m *moving) client.RingChange {
+	{"leave", func(m *rebalanceCluster) client.RingChange {
 		return client.RingChange{Kind: client.LeaveNode, Node: m.last().Name}
 	}, func(r *client.RingDescription, c client.RingChange) bool { return !hasMember(r, c) }, []string{"dropping"}},
-	{"remove", func(m *moving) client.RingChange {
-		if len(m.nodes) <= firstNodes {
-			m.change(ringChange{name: "join", ask: joins, is: hasMember}, killStage{})
+	{"remove", func(m *rebalanceCluster) client.RingChange {
+		if len(m.nodes) <= initialNodes {
+			m.change(ringChange{name: "join", setUp: prepareJoin, isApplied: hasMember}, killStage{})
 		}
 		n := m.last()
 		n.Kill()
@@ -78,8 +78,8 @@ var ringChanges = []ringChange{
 	}, func(r *client.RingDescription, c client.RingChange) bool { return !hasMember(r, c) }, nil},
 }
 
-func joins(m *moving) client.RingChange {
-	return client.RingChange{Kind: client.AddNode, Node: m.newcomer().Name}
+func prepareJoin(m *rebalanceCluster) client.RingChange {
+	return client.RingChange{Kind: client.AddNode, Node: m.startExtraNode().Name}
 }
 
 func memberOf(r *client.RingDescription, name string) *client.RingMember {
@@ -97,11 +97,11 @@ func hasMember(r *client.RingDescription, c client.RingChange) bool {
 // killStage is a stage of a rebalance at which a node can be killed.
 type killStage struct {
 	name string
-	// here reports whether n has reached the stage in the rebalance that began at epoch. said is
+	// reachedBy reports whether n has reached the stage in the rebalance that began at epoch. said is
 	// the node's log output since the change was staged.
-	here func(n *Node, said string, epoch uint64) bool
-	// not lists the changes that lack this stage.
-	not []string
+	reachedBy func(n *Node, said string, epoch uint64) bool
+	// skipFor lists the changes that lack this stage.
+	skipFor []string
 }
 
 var killStages = []killStage{
@@ -109,13 +109,13 @@ var killStages = []killStage{
 	{"decided", func(n *Node, said string, epoch uint64) bool {
 		return strings.Contains(said, fmt.Sprintf(`msg="epoch committed" server=%s epoch=%d `, n.Name, epoch))
 	}, nil},
-	{"pull begun", pulls, []string{"split"}},
+	{"pull begun", startedStreaming, []string{"split"}},
 	{"pulling", func(n *Node, said string, epoch uint64) bool {
-		ranges, done := pulled(n, said, epoch)
+		ranges, done := streamingProgress(n, said, epoch)
 		return done > 0 && done < ranges
 	}, []string{"split"}},
 	{"complete", func(n *Node, said string, epoch uint64) bool {
-		ranges, done := pulled(n, said, epoch)
+		ranges, done := streamingProgress(n, said, epoch)
 		return done > 0 && done == ranges
 	}, []string{"split"}},
 	{"end decided", func(n *Node, said string, epoch uint64) bool {
@@ -128,13 +128,13 @@ var killStages = []killStage{
 		[]string{"join", "weight", "zone", "split", "abort", "remove", "replace"}},
 }
 
-func pulls(n *Node, said string, epoch uint64) bool {
+func startedStreaming(n *Node, said string, epoch uint64) bool {
 	return strings.Contains(said, fmt.Sprintf(`msg="streaming token ranges from their current owners" server=%s epoch=%d `, n.Name, epoch))
 }
 
-// pulled returns the number of ranges that n must stream in an epoch, and how many are done.
-func pulled(n *Node, said string, epoch uint64) (ranges, done float64) {
-	if !pulls(n, said, epoch) {
+// streamingProgress returns the number of ranges that n must stream in an epoch, and how many are done.
+func streamingProgress(n *Node, said string, epoch uint64) (ranges, done float64) {
+	if !startedStreaming(n, said, epoch) {
 		return 0, 0
 	}
 	m, _ := probe.Metrics(context.Background(), n) // an unreachable node matches no stage
@@ -146,10 +146,10 @@ func pulled(n *Node, said string, epoch uint64) (ranges, done float64) {
 // be readable at strict quorum, and all replicas must be identical.
 func TestKillDuringRebalance(t *testing.T) {
 	long.Test(t)
-	m := startMoving(t)
+	m := startRebalanceCluster(t)
 	for _, s := range killStages {
 		for _, c := range ringChanges {
-			if slices.Contains(s.not, c.name) || !*everyStageFlag && !slices.Contains(c.at, s.name) {
+			if slices.Contains(s.skipFor, c.name) || !*everyStageFlag && !slices.Contains(c.defaultStages, s.name) {
 				continue
 			}
 			began := time.Now()
@@ -159,24 +159,24 @@ func TestKillDuringRebalance(t *testing.T) {
 	}
 }
 
-// moving is a test cluster that undergoes topology changes.
-type moving struct {
+// rebalanceCluster is a test cluster that undergoes topology changes.
+type rebalanceCluster struct {
 	*Cluster
-	t     *testing.T
-	cl    *client.Client
-	nodes []*Node // members, in join order
-	comer int     // number in the name of the newest node
+	t              *testing.T
+	cl             *client.Client
+	nodes          []*Node // members, in join order
+	lastNodeNumber int     // number in the name of the newest node
 }
 
 const (
 	movedItems, itemSize = 500, 1 << 10
-	firstNodes           = 5
+	initialNodes         = 5
 )
 
-func startMoving(t *testing.T) *moving {
+func startRebalanceCluster(t *testing.T) *rebalanceCluster {
 	// The low transfer rate makes streaming last long enough to be observed.
-	c := New(t, Options{Nodes: firstNodes, Args: []string{"--zone", "near", "--partitions", "32", "--transfer-rate", "128KiB", "--repair-interval", "0"}})
-	m := &moving{Cluster: c, t: t, cl: c.Client(), nodes: slices.Clone(c.Servers), comer: firstNodes}
+	c := New(t, Options{Nodes: initialNodes, Args: []string{"--zone", "near", "--partitions", "32", "--transfer-rate", "128KiB", "--repair-interval", "0"}})
+	m := &rebalanceCluster{Cluster: c, t: t, cl: c.Client(), nodes: slices.Clone(c.Servers), lastNodeNumber: initialNodes}
 	m.eachItem(func(ctx context.Context, k client.Key) error {
 		_, err := m.cl.Put(ctx, bucket, k, make([]byte, itemSize), client.W(client.All))
 		return err
@@ -184,7 +184,7 @@ func startMoving(t *testing.T) *moving {
 	return m
 }
 
-func (m *moving) eachItem(do func(context.Context, client.Key) error) {
+func (m *rebalanceCluster) eachItem(do func(context.Context, client.Key) error) {
 	m.t.Helper()
 	g, ctx := errgroup.WithContext(m.t.Context())
 	g.SetLimit(32)
@@ -194,33 +194,33 @@ func (m *moving) eachItem(do func(context.Context, client.Key) error) {
 	m.must(g.Wait())
 }
 
-func (m *moving) must(err error) {
+func (m *rebalanceCluster) must(err error) {
 	m.t.Helper()
 	if err != nil {
 		m.t.Fatal(err)
 	}
 }
 
-func (m *moving) ring() *client.RingDescription {
+func (m *rebalanceCluster) ring() *client.RingDescription {
 	m.t.Helper()
 	r, err := m.cl.DescribeRing(m.t.Context())
 	m.must(err)
 	return r
 }
 
-func (m *moving) last() *Node { return m.nodes[len(m.nodes)-1] }
+func (m *rebalanceCluster) last() *Node { return m.nodes[len(m.nodes)-1] }
 
-// newcomer starts a new node without adding it to the ring.
-func (m *moving) newcomer() *Node {
-	m.comer++
-	n := m.NewExtraNode("n"+strconv.Itoa(m.comer), "--bootstrap-expect", "0")
+// startExtraNode starts a new node without adding it to the ring.
+func (m *rebalanceCluster) startExtraNode() *Node {
+	m.lastNodeNumber++
+	n := m.NewExtraNode("n"+strconv.Itoa(m.lastNodeNumber), "--bootstrap-expect", "0")
 	m.must(n.Start())
 	m.nodes = append(m.nodes, n)
 	return n
 }
 
 // stage stages a change, retrying until the cluster accepts it.
-func (m *moving) stage(c client.RingChange) {
+func (m *rebalanceCluster) stage(c client.RingChange) {
 	m.t.Helper()
 	var err error
 	m.Within(WaitTimeout, "a change may be staged", func() bool {
@@ -230,23 +230,23 @@ func (m *moving) stage(c client.RingChange) {
 }
 
 // change performs one topology change and kills a node at stage s, unless s is the zero value.
-func (m *moving) change(c ringChange, s killStage) {
+func (m *rebalanceCluster) change(c ringChange, s killStage) {
 	m.t.Helper()
-	asked := c.ask(m)
+	asked := c.setUp(m)
 	m.stage(asked)
 	begun := m.ring().Epoch + 1
 	said := map[*Node]int{}
 	for _, n := range m.nodes {
 		said[n] = len(n.ReadLog())
 	}
-	if s.name != "" && s.here == nil {
+	if s.name != "" && s.reachedBy == nil {
 		m.killAndStart(m.nodes[1])
 	}
 	m.apply(begun)
-	if s.here != nil {
+	if s.reachedBy != nil {
 		var victim *Node
 		m.Within(WaitTimeout, c.name+": somebody comes to the stage "+s.name, func() bool {
-			i := slices.IndexFunc(m.nodes, func(n *Node) bool { return s.here(n, n.ReadLog()[said[n]:], begun) })
+			i := slices.IndexFunc(m.nodes, func(n *Node) bool { return s.reachedBy(n, n.ReadLog()[said[n]:], begun) })
 			if i >= 0 {
 				victim = m.nodes[i]
 			}
@@ -257,7 +257,7 @@ func (m *moving) change(c ringChange, s killStage) {
 	if c.name == "abort" {
 		m.abort()
 	}
-	m.settle(c, asked)
+	m.waitForRebalance(c, asked)
 	m.eachItem(func(ctx context.Context, k client.Key) error {
 		got, err := m.cl.Get(ctx, bucket, k, client.R(client.Quorum), client.Strict())
 		if err == nil && (len(got.Versions) != 1 || len(got.Versions[0].Value) != itemSize) {
@@ -271,7 +271,7 @@ func (m *moving) change(c ringChange, s killStage) {
 	}
 }
 
-func (m *moving) killAndStart(n *Node) {
+func (m *rebalanceCluster) killAndStart(n *Node) {
 	m.t.Helper()
 	m.t.Logf("%s is killed", n.Name)
 	n.Kill()
@@ -280,7 +280,7 @@ func (m *moving) killAndStart(n *Node) {
 
 // apply starts the rebalance. It also checks the epoch, because the node that handles the request
 // may die before it replies.
-func (m *moving) apply(begun uint64) {
+func (m *rebalanceCluster) apply(begun uint64) {
 	m.t.Helper()
 	var err error
 	m.Within(WaitTimeout, "the move begins", func() bool {
@@ -292,7 +292,7 @@ func (m *moving) apply(begun uint64) {
 	}, func() string { return fmt.Sprint(err) })
 }
 
-func (m *moving) abort() {
+func (m *rebalanceCluster) abort() {
 	m.t.Helper()
 	var err error
 	m.Within(WaitTimeout, "the move is given up", func() bool {
@@ -304,13 +304,13 @@ func (m *moving) abort() {
 	}, func() string { return fmt.Sprint(err) })
 }
 
-// settle waits until the ring reflects the requested change and no data remains to be streamed,
+// waitForRebalance waits until the ring reflects the requested change and no data remains to be streamed,
 // deleted or handed off.
-func (m *moving) settle(c ringChange, asked client.RingChange) {
+func (m *rebalanceCluster) waitForRebalance(c ringChange, asked client.RingChange) {
 	m.t.Helper()
 	var why string
 	m.Within(WaitTimeout, c.name+": the ring is as it was asked for", func() bool {
-		why = m.unsettled(c, asked)
+		why = m.pendingReason(c, asked)
 		return why == ""
 	}, func() string { return why })
 	switch last := m.last(); c.name {
@@ -327,14 +327,14 @@ func (m *moving) settle(c ringChange, asked client.RingChange) {
 	}
 }
 
-func (m *moving) unsettled(c ringChange, asked client.RingChange) string {
+func (m *rebalanceCluster) pendingReason(c ringChange, asked client.RingChange) string {
 	r, err := m.cl.DescribeRing(m.t.Context())
 	switch {
 	case err != nil:
 		return err.Error()
 	case r.Moving:
 		return fmt.Sprintf("epoch %d still moves: %v", r.Epoch, r.Waiting)
-	case !c.is(r, asked):
+	case !c.isApplied(r, asked):
 		return fmt.Sprintf("members %+v", r.Members)
 	}
 	for _, one := range r.Members {

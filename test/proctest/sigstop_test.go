@@ -18,32 +18,32 @@ func TestStopped(t *testing.T) {
 	c := New(t, Options{})
 	cl := c.Client()
 	opts := []client.CallOption{client.Consistency(client.Quorum), client.Sloppy(), client.Timeout(2 * time.Second)}
-	l := startLoad(c, loadOptions{put: opts, get: opts, insist: true, pause: 10 * time.Millisecond})
-	time.Sleep(around)
+	l := startLoad(c, loadOptions{put: opts, get: opts, retryUntilAcked: true, pause: 10 * time.Millisecond})
+	time.Sleep(loadMargin)
 
 	stopped := time.Now()
 	c.Stop(2)
 	d := detect(c, 1, []int{0, 1, 3, 4}, WaitTimeout)
-	sleepUntil(t, stopped.Add(*awayFlag))
+	sleepUntil(t, stopped.Add(*downtimeFlag))
 	returned := time.Now()
 	c.Cont(2)
-	time.Sleep(around)
+	time.Sleep(loadMargin)
 	records := l.finish()
 
 	if d.avoided.IsZero() {
 		t.Fatalf("the others have not found the stopped node within %v", WaitTimeout)
 	}
 	t.Logf("the stopped node was avoided after %v", d.avoided.Sub(stopped))
-	t.Logf("before: %s", summary(among(records, time.Time{}, stopped)))
-	t.Logf("stop:   %s", summary(among(records, stopped, d.avoided)))
-	t.Logf("away:   %s", summary(among(records, d.avoided, returned)))
-	t.Logf("after:  %s", summary(among(records, returned, time.Now())))
+	t.Logf("before: %s", summary(startedBetween(records, time.Time{}, stopped)))
+	t.Logf("stop:   %s", summary(startedBetween(records, stopped, d.avoided)))
+	t.Logf("away:   %s", summary(startedBetween(records, d.avoided, returned)))
+	t.Logf("after:  %s", summary(startedBetween(records, returned, time.Now())))
 	for _, r := range records {
 		if r.Outcome != history.Done {
 			t.Errorf("%s: a sloppy write was %v after %d tries in %v: %v", r.key, r.Outcome, r.Attempts, r.took(), r.err)
 		}
 	}
-	inBound(t, "the slowest write was acknowledged", longest(records)[0].took(), detectionBound)
+	checkDuration(t, "the slowest write was acknowledged", slowestFirst(records)[0].took(), detectionBound)
 
 	awaitNoHints(c, cl, returned)
 	c.WaitReady()

@@ -16,15 +16,15 @@ import (
 	"github.com/starling-db/starling/test/probe"
 )
 
-// figure is a resource metric that must stay flat under sustained load. Growth of more than 20%
+// resourceMetric is a resource metric that must stay flat under sustained load. Growth of more than 20%
 // plus slack counts as a leak.
-type figure struct {
+type resourceMetric struct {
 	name, metric string
 	slack        float64
 	unit         float64 // divisor for display
 }
 
-var figures = []figure{
+var resourceMetrics = []resourceMetric{
 	{"memory MiB", "process_resident_memory_bytes", 16 << 20, 1 << 20},
 	{"goroutines", "go_goroutines", 20, 1},
 	{"open files", "process_open_fds", 20, 1},
@@ -35,18 +35,18 @@ var figures = []figure{
 const maxGrowth = 1.2
 
 const (
-	sampleEvery = time.Second
-	killEvery   = 20 * time.Second
-	soakAway    = 4 * time.Second
+	sampleEvery  = time.Second
+	killEvery    = 20 * time.Second
+	soakDowntime = 4 * time.Second
 	// soakKeys is how many keys each of the writers replaces in turn.
 	soakKeys = 2000
 )
 
 // samples is the time series of one node's resource metrics.
 type samples struct {
-	mu sync.Mutex
-	at []time.Time
-	of [][]float64 // indexed by sample, then by metric
+	mu   sync.Mutex
+	at   []time.Time
+	rows [][]float64 // indexed by sample, then by metric
 }
 
 // TestSoak runs a load for the duration given by -soak and checks that no node's resource usage
@@ -60,14 +60,14 @@ func TestSoak(t *testing.T) {
 	c := New(t, Options{Args: []string{"--memtable-bytes", "1MiB", "--cache-bytes", "4MiB"}})
 	cl := c.Client()
 	opts := []client.CallOption{client.Consistency(client.Quorum), client.Timeout(2 * time.Second)}
-	l := startLoad(c, loadOptions{put: opts, get: opts, insist: true, keys: soakKeys, forget: true})
+	l := startLoad(c, loadOptions{put: opts, get: opts, retryUntilAcked: true, keys: soakKeys, discardRecords: true})
 	start := time.Now()
 	warm := start.Add(*soakFlag / 10)
 	fifth := (*soakFlag - *soakFlag/10) / 5
 	all, finish := sampleAll(c)
 
 	sleepUntil(t, warm.Add(fifth))
-	kills := killInTurn(c, []int{2, 3, 4}, warm.Add(4*fifth))
+	kills := killRoundRobin(c, []int{2, 3, 4}, warm.Add(4*fifth))
 	sleepUntil(t, start.Add(*soakFlag))
 	ended := time.Now()
 	finish()
@@ -75,28 +75,28 @@ func TestSoak(t *testing.T) {
 
 	t.Logf("%v, %d kills: %d writes acknowledged, %d failed", *soakFlag, kills, l.acked.Load(), l.failed.Load())
 	if n := l.failed.Load(); n > 0 {
-		t.Errorf("%d writes failed for more than %v", n, giveUp)
+		t.Errorf("%d writes failed for more than %v", n, retryTimeout)
 	}
-	table, grew := judge(c, all, warm, fifth, ended)
+	table, grew := checkGrowth(c, all, warm, fifth, ended)
 	t.Log(table)
 	if grew {
-		soakGrew = true
+		soakLeaked = true
 		t.Errorf("a figure grew by more than %.0f %% and its slack", (maxGrowth-1)*100)
 	}
 	awaitNoHints(c, cl, ended)
 	t.Logf("every owner holds the same versions of %d items", compareDisks(t, c, cl))
 }
 
-// killInTurn kills and restarts the nodes round-robin until the deadline, and returns the kill
+// killRoundRobin kills and restarts the nodes round-robin until the deadline, and returns the kill
 // count.
-func killInTurn(c *Cluster, nodes []int, until time.Time) (kills int) {
-	for time.Until(until) > soakAway {
+func killRoundRobin(c *Cluster, nodes []int, until time.Time) (kills int) {
+	for time.Until(until) > soakDowntime {
 		i := nodes[kills%len(nodes)]
 		c.Kill9(i)
 		kills++
-		time.Sleep(soakAway)
+		time.Sleep(soakDowntime)
 		c.Restart(i)
-		time.Sleep(min(killEvery-soakAway, time.Until(until)))
+		time.Sleep(min(killEvery-soakDowntime, time.Until(until)))
 	}
 	return kills
 }
@@ -135,13 +135,13 @@ func (s *samples) take(n *Node) {
 	if err != nil {
 		return
 	}
-	row := make([]float64, len(figures))
-	for i, f := range figures {
+	row := make([]float64, len(resourceMetrics))
+	for i, f := range resourceMetrics {
 		row[i] = m[f.metric]
 	}
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	s.at, s.of = append(s.at, time.Now()), append(s.of, row)
+	s.at, s.rows = append(s.at, time.Now()), append(s.rows, row)
 }
 
 // median returns the median of a metric in [from, to), or false if there are no samples.
@@ -151,7 +151,7 @@ func (s *samples) median(figure int, from, to time.Time) (float64, bool) {
 	var values []float64
 	for i, at := range s.at {
 		if !at.Before(from) && at.Before(to) {
-			values = append(values, s.of[i][figure])
+			values = append(values, s.rows[i][figure])
 		}
 	}
 	if len(values) == 0 {
@@ -161,14 +161,14 @@ func (s *samples) median(figure int, from, to time.Time) (float64, bool) {
 	return values[len(values)/2], true
 }
 
-// judge compares the first and last fifths of the run. It returns a table of results and whether
+// checkGrowth compares the first and last fifths of the run. It returns a table of results and whether
 // any metric exceeded its limit. Missing samples count as growth.
-func judge(c *Cluster, all []*samples, warm time.Time, fifth time.Duration, ended time.Time) (table string, grew bool) {
+func checkGrowth(c *Cluster, all []*samples, warm time.Time, fifth time.Duration, ended time.Time) (table string, grew bool) {
 	var b strings.Builder
 	w := tabwriter.NewWriter(&b, 0, 0, 2, ' ', tabwriter.AlignRight)
 	_, _ = fmt.Fprint(w, "\nnode\tfigure\tfirst fifth\tlast fifth\tat most\tverdict\t\n")
 	for i, s := range all {
-		for n, f := range figures {
+		for n, f := range resourceMetrics {
 			first, ok := s.median(n, warm, warm.Add(fifth))
 			last, also := s.median(n, warm.Add(4*fifth), ended)
 			limit, verdict := first*maxGrowth+f.slack, "flat"

@@ -72,8 +72,8 @@ func members(t *testing.T, cl *client.Client) (names []string) {
 	return names
 }
 
-// TestStrangers checks that gossip from other clusters is rejected and that the reason is logged.
-func TestStrangers(t *testing.T) {
+// TestForeignClusterGossipIsRejected checks that gossip from other clusters is rejected and that the reason is logged.
+func TestForeignClusterGossipIsRejected(t *testing.T) {
 	long.Test(t)
 	c := New(t, Options{Nodes: 1})
 	n := c.Node(0)

@@ -31,52 +31,52 @@ func TestStrict(t *testing.T) {
 	cl := c.Client()
 	epoch, b := layout(t, cl)
 	lost := []int{1, 3}
-	gone := goneQuorum(c, cl, epoch, b, lost)
+	gone := lacksQuorum(c, cl, epoch, b, lost)
 	strict := []client.CallOption{client.Consistency(client.Quorum), client.Strict()}
 	l := startLoad(c, loadOptions{put: strict, get: strict, pause: 10 * time.Millisecond})
-	time.Sleep(around)
+	time.Sleep(loadMargin)
 
 	killed := time.Now()
 	c.Kill9(lost...)
 	survivors := []int{0, 2, 4}
-	m := measureMachine(c, survivors)
+	m := startDelayProbe(c, survivors)
 	d := detect(c, len(lost), survivors, WaitTimeout)
 	probed := writeProbes(t, c, gone, strict)
-	sleepUntil(t, killed.Add(*awayFlag))
+	sleepUntil(t, killed.Add(*downtimeFlag))
 	returned := time.Now()
 	// The client retries a rejected write on one other node, so allow for the delay twice.
 	limit := refusalBound + 2*m.finish()
 	t.Logf("a call that asks no replica took up to %v: a refusal may take %v", m.worst, limit)
 	c.Restart(lost...)
-	time.Sleep(around)
+	time.Sleep(loadMargin)
 	records := l.finish()
 
 	if d.avoided.IsZero() || d.confirmed.IsZero() {
 		t.Fatalf("the survivors have not found the killed nodes within %v", WaitTimeout)
 	}
 	t.Logf("killed nodes were avoided after %v", d.avoided.Sub(killed))
-	t.Logf("before: %s", summary(among(records, time.Time{}, killed)))
-	t.Logf("away:   %s", summary(among(records, killed, returned)))
-	t.Logf("after:  %s", summary(among(records, returned, time.Now())))
+	t.Logf("before: %s", summary(startedBetween(records, time.Time{}, killed)))
+	t.Logf("away:   %s", summary(startedBetween(records, killed, returned)))
+	t.Logf("after:  %s", summary(startedBetween(records, returned, time.Now())))
 	detected := d.avoided
-	if !*strictFiguresFlag {
+	if !*enforceTargetsFlag {
 		// On a busy machine, a survivor may be briefly suspected and mistaken for a killed node.
 		detected = d.confirmed
 	}
-	checkRefusals(t, among(records, time.Time{}, returned), gone, detected, limit)
+	checkRefusals(t, startedBetween(records, time.Time{}, returned), gone, detected, limit)
 	checkTimes(t, "probes, one at a time", probed, limit)
 	records = append(records, probed...)
 
 	awaitNoHints(c, cl, returned)
 	c.WaitReady()
 	checkHistory(t, readAll(t, cl, records))
-	mendByReading(t, c, cl, among(records, killed.Add(-time.Second), killed))
+	forceReadRepair(t, c, cl, startedBetween(records, killed.Add(-time.Second), killed))
 	t.Logf("every owner holds the same versions of %d items", compareDisks(t, c, cl))
 }
 
-// goneQuorum returns a predicate that reports whether a key lacks a quorum of owners when the nodes
+// lacksQuorum returns a predicate that reports whether a key lacks a quorum of owners when the nodes
 // in lost are down.
-func goneQuorum(c *Cluster, cl *client.Client, epoch *ring.Epoch, b client.Bucket, lost []int) func(client.Key) bool {
+func lacksQuorum(c *Cluster, cl *client.Client, epoch *ring.Epoch, b client.Bucket, lost []int) func(client.Key) bool {
 	c.t.Helper()
 	status, err := cl.Status(context.Background())
 	if err != nil {
@@ -99,18 +99,18 @@ func goneQuorum(c *Cluster, cl *client.Client, epoch *ring.Epoch, b client.Bucke
 	}
 }
 
-// machine measures scheduling delay as the worst latency of calls that contact no replica.
-type machine struct {
+// delayProbe measures scheduling delay as the worst latency of calls that contact no replica.
+type delayProbe struct {
 	stop    context.CancelFunc
 	running sync.WaitGroup
 	mu      sync.Mutex
 	worst   time.Duration
 }
 
-func measureMachine(c *Cluster, nodes []int) *machine {
+func startDelayProbe(c *Cluster, nodes []int) *delayProbe {
 	c.t.Helper()
 	ctx, stop := context.WithCancel(context.Background())
-	m := &machine{stop: stop}
+	m := &delayProbe{stop: stop}
 	for _, i := range nodes {
 		cl := c.ClientFor([]string{c.Node(i).Client})
 		m.running.Go(func() {
@@ -129,7 +129,7 @@ func measureMachine(c *Cluster, nodes []int) *machine {
 	return m
 }
 
-func (m *machine) finish() time.Duration {
+func (m *delayProbe) finish() time.Duration {
 	m.stop()
 	m.running.Wait()
 	return m.worst
@@ -161,10 +161,10 @@ func writeProbes(t *testing.T, c *Cluster, gone func(client.Key) bool, opts []cl
 // refusalBound and the maximum within limit.
 func checkTimes(t *testing.T, what string, records []*record, limit time.Duration) {
 	t.Helper()
-	s := longest(records)
+	s := slowestFirst(records)
 	median, worst := s[len(s)/2].took(), s[0].took()
 	t.Logf("%d %s: p50 %v, p99 %v, longest %v", len(s), what, median, s[len(s)/100].took(), worst)
-	if *strictFiguresFlag && (median > refusalBound || worst > limit) {
+	if *enforceTargetsFlag && (median > refusalBound || worst > limit) {
 		t.Errorf("%s took %v at the median and %v at worst, more than %v or %v", what, median, worst, refusalBound, limit)
 	}
 }
@@ -193,7 +193,7 @@ func checkRefusals(t *testing.T, records []*record, gone func(client.Key) bool, 
 			continue
 		}
 		if r.start.Before(detected) {
-			if waited := r.end.Sub(detected); *strictFiguresFlag && waited > limit {
+			if waited := r.end.Sub(detected); *enforceTargetsFlag && waited > limit {
 				t.Errorf("%s: begun before detection, %v only %v after it: %v", r.key, r.Outcome, waited, r.err)
 			}
 			continue
@@ -202,7 +202,7 @@ func checkRefusals(t *testing.T, records []*record, gone func(client.Key) bool, 
 			t.Errorf("%s: acknowledged %v after detection, though its quorum is gone", r.key, r.start.Sub(detected))
 			continue
 		}
-		if r.Outcome == history.Unknown && r.end.Sub(r.start) >= forwardBudget && !*strictFiguresFlag {
+		if r.Outcome == history.Unknown && r.end.Sub(r.start) >= forwardBudget && !*enforceTargetsFlag {
 			continue // on a busy machine, forwarding may time out and leave the outcome unknown
 		}
 		checkRefusal(t, r)

@@ -46,7 +46,7 @@ func TestMoveToTLS(t *testing.T) {
 	}
 	l := c.mixedLoad(t, &failed)
 	cl := c.Client()
-	var down []absence
+	var down []outage
 	for round, mode := range [][]string{
 		{"--certs", certs, "--tls", "accept"},
 		{"--certs", certs, "--client-tls", "accept"},
@@ -54,7 +54,7 @@ func TestMoveToTLS(t *testing.T) {
 		nil,
 	} {
 		for i := range c.Size() {
-			gone := absence{name: c.Node(i).Name, from: time.Now()}
+			gone := outage{name: c.Node(i).Name, from: time.Now()}
 			if i == round {
 				c.Kill9(i)
 			} else {
@@ -68,12 +68,12 @@ func TestMoveToTLS(t *testing.T) {
 			_, err := workload.WaitForHandoff(t.Context(), cl, WaitTimeout) // as docs/operate/upgrading.md says
 			must(t, err)
 		}
-		if round == 1 && c.sum("starling_requests_refused_later_total") == 0 {
+		if round == 1 && c.sumMetrics("starling_requests_refused_later_total") == 0 {
 			t.Error("nobody would be rejected, though the load has no certificate")
 		}
 		if round == 1 { // all nodes have TLS: they share gossip keys and activate one after a minute
-			c.Within(2*WaitTimeout, "gossip is encrypted on all nodes", func() bool { return c.sum("starling_gossip_sealed") == float64(c.Size()) },
-				func() string { return fmt.Sprintf("on %v of %d", c.sum("starling_gossip_sealed"), c.Size()) })
+			c.Within(2*WaitTimeout, "gossip is encrypted on all nodes", func() bool { return c.sumMetrics("starling_gossip_sealed") == float64(c.Size()) },
+				func() string { return fmt.Sprintf("on %v of %d", c.sumMetrics("starling_gossip_sealed"), c.Size()) })
 		}
 		if mode != nil { // clients can switch to TLS during the migration
 			if out, err := c.starling("set", "round", fmt.Sprint(round), "--cert-dir", certs, "-w", "all", "--strict"); err != nil {
@@ -90,7 +90,7 @@ func TestMoveToTLS(t *testing.T) {
 	if n := failed.Load(); n > 0 {
 		t.Errorf("%d calls failed", n)
 	}
-	c.checkDeaths(t, down)
+	c.checkNoFalseDeaths(t, down)
 
 	for i := range c.Size() {
 		c.Terminate(WaitTimeout, i)
@@ -123,24 +123,24 @@ func (c *Cluster) mixedLoad(t *testing.T, failed *atomic.Int64, opts ...client.O
 	return l
 }
 
-// absence is a period during which a node was down.
-type absence struct {
+// outage is a period during which a node was down.
+type outage struct {
 	name        string
 	from, until time.Time
 }
 
-var death = regexp.MustCompile(`time=(\S+) .*msg="peer state changed" .*node=(\S+) from=\S+ to=dead`)
+var peerDeadPattern = regexp.MustCompile(`time=(\S+) .*msg="peer state changed" .*node=(\S+) from=\S+ to=dead`)
 
-// checkDeaths fails the test if any node was declared dead while it was running.
-func (c *Cluster) checkDeaths(t *testing.T, down []absence) {
+// checkNoFalseDeaths fails the test if any node was declared dead while it was running.
+func (c *Cluster) checkNoFalseDeaths(t *testing.T, down []outage) {
 	t.Helper()
 	for i := range c.Size() {
 		log, err := os.ReadFile(c.Node(i).LogFile)
 		must(t, err)
-		for _, line := range death.FindAllStringSubmatch(string(log), -1) {
+		for _, line := range peerDeadPattern.FindAllStringSubmatch(string(log), -1) {
 			at, err := time.Parse(time.RFC3339, line[1])
 			must(t, err)
-			if !slices.ContainsFunc(down, func(d absence) bool { return d.name == line[2] && at.After(d.from) && at.Before(d.until) }) {
+			if !slices.ContainsFunc(down, func(d outage) bool { return d.name == line[2] && at.After(d.from) && at.Before(d.until) }) {
 				t.Errorf("a node took %s for dead while it ran: %s", line[2], line[0])
 			}
 		}

@@ -18,18 +18,18 @@ import (
 	"github.com/starling-db/starling/test/long"
 )
 
-var reshapeFlag = flag.Int("reshape-items", 2000, "how many items of 1 KiB TestTopologyChanges stores before nodes come and go")
+var topologyItemsFlag = flag.Int("reshape-items", 2000, "how many items of 1 KiB TestTopologyChanges stores before nodes come and go")
 
 // With few items, the duration of a rebalance under load depends on the number of ranges.
-var reshapePartitionsFlag = flag.Int("reshape-partitions", 64, "how many partitions the cluster of TestTopologyChanges has")
+var topologyPartitionsFlag = flag.Int("reshape-partitions", 64, "how many partitions the cluster of TestTopologyChanges has")
 
 // Servers and clients share one machine, which needs spare capacity for three more servers. The
 // cost of a rebalance cannot be measured if the CPUs are already saturated.
-var reshapePauseFlag = flag.Duration("reshape-pause", 40*time.Millisecond, "how long each writer of registers waits after a write in TestTopologyChanges")
+var topologyPauseFlag = flag.Duration("reshape-pause", 40*time.Millisecond, "how long each writer of registers waits after a write in TestTopologyChanges")
 
-// reshapeRate is the measured load in operations per second. It excludes the register workload,
+// topologyLoadRate is the measured load in operations per second. It excludes the register workload,
 // which detects lost writes and stale reads.
-const reshapeRate = 100
+const topologyLoadRate = 100
 
 // TestTopologyChanges grows a cluster from five to eight nodes, replaces one node's disk with an
 // empty one, and decommissions three nodes, all under a strict-quorum load. No acknowledged write
@@ -38,9 +38,9 @@ const reshapeRate = 100
 func TestTopologyChanges(t *testing.T) {
 	long.Test(t)
 	// Disable the scrub that runs soon after startup, so that it does not count as rebalance cost.
-	c := New(t, Options{Args: []string{"--scrub-rate", "0", "--partitions", fmt.Sprint(*reshapePartitionsFlag)}})
+	c := New(t, Options{Args: []string{"--scrub-rate", "0", "--partitions", fmt.Sprint(*topologyPartitionsFlag)}})
 	tr := newTraffic(c)
-	storeItems(t, tr, *reshapeFlag)
+	storeItems(t, tr, *topologyItemsFlag)
 	cl := c.Client()
 	r := startRegisters(c) // start before the baseline: this load exceeds the measured one
 	s := watchStalls(t)
@@ -53,10 +53,10 @@ func TestTopologyChanges(t *testing.T) {
 		}
 		names = append(names, n.Name)
 	}
-	rest := c.rest(tr, "five") // the baseline includes the three extra processes
-	c.move(tr, cl, s, rest, "three join", func() []client.RingChange { return eachNode(client.AddNode, names...) })
+	rest := c.measureBaseline(tr, "five") // the baseline includes the three extra processes
+	c.measureRebalance(tr, cl, s, rest, "three join", func() []client.RingChange { return eachNode(client.AddNode, names...) })
 
-	rest = c.rest(tr, "eight") // more members add load, even without a rebalance
+	rest = c.measureBaseline(tr, "eight") // more members add load, even without a rebalance
 	lost := c.Node(1)
 	c.Kill9(1)
 	if err := os.RemoveAll(lost.Dir); err != nil {
@@ -68,10 +68,10 @@ func TestTopologyChanges(t *testing.T) {
 		return err == nil
 	})
 	c.Restart(1)
-	c.move(tr, cl, s, rest, "one is replaced", func() []client.RingChange { return replace })
+	c.measureRebalance(tr, cl, s, rest, "one is replaced", func() []client.RingChange { return replace })
 
 	leaving := []*Node{c.Node(0), c.Node(3)}
-	c.move(tr, cl, s, rest, "three leave", func() []client.RingChange {
+	c.measureRebalance(tr, cl, s, rest, "three leave", func() []client.RingChange {
 		return eachNode(client.LeaveNode, leaving[0].Name, leaving[1].Name, "n7")
 	})
 	for _, n := range leaving {
@@ -93,17 +93,17 @@ func eachNode(kind client.RingChangeKind, names ...string) []client.RingChange {
 	return out
 }
 
-// rest measures baseline latency while no rebalance is running.
-func (c *Cluster) rest(tr *traffic, members string) phase {
+// measureBaseline measures baseline latency while no rebalance is running.
+func (c *Cluster) measureBaseline(tr *traffic, members string) phase {
 	c.t.Helper()
-	p := tr.open(reshapeRate, *loadTimeFlag)
+	p := tr.openLoop(topologyLoadRate, *loadTimeFlag)
 	c.t.Logf("%s at rest: %v", members, p)
 	return p
 }
 
-// move stages and applies changes, and runs a load until the rebalance completes. It compares the
+// measureRebalance stages and applies changes, and runs a load until the rebalance completes. It compares the
 // latency with the baseline in rest.
-func (c *Cluster) move(tr *traffic, cl *client.Client, s *stalls, rest phase, what string, changes func() []client.RingChange) {
+func (c *Cluster) measureRebalance(tr *traffic, cl *client.Client, s *stalls, rest phase, what string, changes func() []client.RingChange) {
 	c.t.Helper()
 	ctx, cancel := context.WithTimeout(context.Background(), 10*time.Minute)
 	defer cancel()
@@ -132,7 +132,7 @@ func (c *Cluster) move(tr *traffic, cl *client.Client, s *stalls, rest phase, wh
 				c.t.Fatalf("%s: %v", what, err)
 			}
 		default:
-			p := tr.open(reshapeRate, time.Second)
+			p := tr.openLoop(topologyLoadRate, time.Second)
 			seen.samples, seen.lasted = append(seen.samples, p.samples...), seen.lasted+p.lasted
 		}
 	}
@@ -143,10 +143,10 @@ func (c *Cluster) move(tr *traffic, cl *client.Client, s *stalls, rest phase, wh
 	if left := len(calm.samples); left < len(seen.samples) {
 		c.t.Logf("that is without stalls of the machine: %d operations, p99 %v; at rest %v", left, calm.percentile(0.99), calmRest.percentile(0.99))
 	}
-	if failed := len(seen.samples) - seen.succeeded(); failed > 0 && *strictFiguresFlag {
+	if failed := len(seen.samples) - seen.succeeded(); failed > 0 && *enforceTargetsFlag {
 		c.t.Errorf("%s: %d operations failed", what, failed)
 	}
-	if *strictFiguresFlag && tail > 2 {
+	if *enforceTargetsFlag && tail > 2 {
 		c.t.Errorf("%s: p99 was %.2f times that at rest, want 2 at most", what, tail)
 	}
 }
@@ -207,7 +207,7 @@ func (r *registers) write(ctx context.Context, cl *client.Client, writer int) {
 		}
 		last[at] = value
 		r.writes.Add(1)
-		time.Sleep(*reshapePauseFlag)
+		time.Sleep(*topologyPauseFlag)
 	}
 }
 

@@ -22,16 +22,16 @@ import (
 )
 
 var (
-	loadTimeFlag      = flag.Duration("load-time", 3*time.Second, "how long each phase of the tests under measured load lasts")
-	strictFiguresFlag = flag.Bool("strict-figures", false, "hold what is measured against what is promised of a machine that does nothing else")
+	loadTimeFlag       = flag.Duration("load-time", 3*time.Second, "how long each phase of the tests under measured load lasts")
+	enforceTargetsFlag = flag.Bool("strict-figures", false, "hold what is measured against what is promised of a machine that does nothing else")
 )
 
-// inBound logs a duration and its limit. It enforces the limit only with -strict-figures, because
+// checkDuration logs a duration and its limit. It enforces the limit only with -strict-figures, because
 // the machine may otherwise be busy.
-func inBound(t testing.TB, what string, took, most time.Duration) {
+func checkDuration(t testing.TB, what string, took, most time.Duration) {
 	t.Helper()
 	t.Logf("%s after %v; %v is promised", what, took.Round(time.Millisecond), most)
-	if *strictFiguresFlag && took > most {
+	if *enforceTargetsFlag && took > most {
 		t.Errorf("%s after %v, want %v at most", what, took, most)
 	}
 }
@@ -41,8 +41,8 @@ const (
 	loadBucket = "load"
 	loadKeys   = 4000
 	loadValue  = 200 // bytes
-	// inTime is the operation timeout. A slower operation counts as failed.
-	inTime = time.Second
+	// opTimeout is the operation timeout. A slower operation counts as failed.
+	opTimeout = time.Second
 	// loadClients is how many clients share the load, each with connections of its own.
 	loadClients = 16
 )
@@ -80,14 +80,14 @@ func newTraffic(c *Cluster) *traffic {
 		c.t.Fatal(err)
 	}
 	c.Within(WaitTimeout, "every item of the load can be written", func() bool {
-		return tr.closed(2*loadClients, time.Second).share() > 0.99
+		return tr.closedLoop(2*loadClients, time.Second).successRatio() > 0.99
 	})
 	return tr
 }
 
 // do performs one random read or write that was scheduled to start at due.
 func (tr *traffic) do(caller int, due time.Time) sample {
-	ctx, cancel := context.WithDeadline(context.Background(), due.Add(inTime))
+	ctx, cancel := context.WithDeadline(context.Background(), due.Add(opTimeout))
 	defer cancel()
 	cl := tr.clients[caller%len(tr.clients)]
 	key := client.NewKey(fmt.Sprintf("load/%d", rand.IntN(loadKeys)), "")
@@ -100,8 +100,8 @@ func (tr *traffic) do(caller int, due time.Time) sample {
 	return sample{start: due, took: time.Since(due), err: err}
 }
 
-// closed runs a closed-loop load for d: each caller issues one operation at a time.
-func (tr *traffic) closed(callers int, d time.Duration) phase {
+// closedLoop runs a closed-loop load for d: each caller issues one operation at a time.
+func (tr *traffic) closedLoop(callers int, d time.Duration) phase {
 	each := make([][]sample, callers)
 	var running sync.WaitGroup
 	begun := time.Now()
@@ -116,9 +116,9 @@ func (tr *traffic) closed(callers int, d time.Duration) phase {
 	return phase{samples: slices.Concat(each...), lasted: time.Since(begun)}
 }
 
-// open runs an open-loop load for d: operations start on schedule, regardless of how many are in
+// openLoop runs an open-loop load for d: operations start on schedule, regardless of how many are in
 // flight. Only the operation timeout bounds that number.
-func (tr *traffic) open(perSecond float64, d time.Duration) phase {
+func (tr *traffic) openLoop(perSecond float64, d time.Duration) phase {
 	var mu sync.Mutex
 	var p phase
 	var running sync.WaitGroup
@@ -159,15 +159,15 @@ func (p phase) during(from, to time.Time) phase {
 
 func (p phase) succeeded() (n int) {
 	for _, s := range p.samples {
-		if s.err == nil && s.took <= inTime {
+		if s.err == nil && s.took <= opTimeout {
 			n++
 		}
 	}
 	return n
 }
 
-// share returns the fraction of operations that succeeded within the timeout.
-func (p phase) share() float64 {
+// successRatio returns the fraction of operations that succeeded within the timeout.
+func (p phase) successRatio() float64 {
 	return float64(p.succeeded()) / float64(max(1, len(p.samples)))
 }
 
@@ -205,8 +205,8 @@ func (p phase) errors() string {
 	return text
 }
 
-// honest fails the test on any error other than unavailability, overload or a timeout.
-func (p phase) honest(t testing.TB) {
+// checkErrorCodes fails the test on any error other than unavailability, overload or a timeout.
+func (p phase) checkErrorCodes(t testing.TB) {
 	t.Helper()
 	for _, s := range p.samples {
 		if s.err == nil {
@@ -219,8 +219,8 @@ func (p phase) honest(t testing.TB) {
 	}
 }
 
-// serves writes and reads back 100 items at strict quorum, retrying to tolerate a busy machine.
-func (tr *traffic) serves() {
+// checkAvailable writes and reads back 100 items at strict quorum, retrying to tolerate a busy machine.
+func (tr *traffic) checkAvailable() {
 	tr.t.Helper()
 	cl, opts := tr.clients[0], []client.CallOption{client.Consistency(client.Quorum), client.Strict()}
 	for i := range 100 {
@@ -244,7 +244,7 @@ func (tr *traffic) serves() {
 }
 
 func (p phase) String() string {
-	return fmt.Sprintf("%d operations, %.3f %% in time, %.0f a second; p50 %v, p99 %v, longest %v", len(p.samples), 100*p.share(), p.rate(),
+	return fmt.Sprintf("%d operations, %.3f %% in time, %.0f a second; p50 %v, p99 %v, longest %v", len(p.samples), 100*p.successRatio(), p.rate(),
 		p.percentile(0.5).Round(10*time.Microsecond), p.percentile(0.99).Round(10*time.Microsecond), p.percentile(1).Round(time.Millisecond))
 }
 

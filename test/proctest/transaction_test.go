@@ -98,11 +98,11 @@ func checkKilledCoordinator(t *testing.T, c *Cluster, want string) {
 			t.Errorf("item %s: got %q (%v), want %q", item.Key.Partition, got, err, want)
 		}
 	}
-	inBound(t, "the items were read", time.Since(killed), 500*time.Millisecond)
+	checkDuration(t, "the items were read", time.Since(killed), 500*time.Millisecond)
 	for _, item := range items {
 		if _, err := cl.Put(ctx, bucket, item.Key, []byte("0"), client.IfValue([]byte(want))); err != nil {
 			t.Fatal(err)
 		}
 	}
-	inBound(t, "the items were written", time.Since(killed), 6*time.Second)
+	checkDuration(t, "the items were written", time.Since(killed), 6*time.Second)
 }

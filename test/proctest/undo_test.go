@@ -10,8 +10,8 @@ import (
 	"github.com/starling-db/starling/test/long"
 )
 
-// TestBadDeploymentByHand recovers from a bad deployment with the command in docs/operate/backup.md.
-func TestBadDeploymentByHand(t *testing.T) {
+// TestDocumentedUndoCommand recovers from a bad deployment with the command in docs/operate/backup.md.
+func TestDocumentedUndoCommand(t *testing.T) {
 	long.Test(t)
 	blocks := shellBlocks(t, "docs/operate/backup.md")
 	i := slices.IndexFunc(blocks, func(block string) bool { return strings.HasPrefix(block, "starling undo ") })
@@ -19,7 +19,7 @@ func TestBadDeploymentByHand(t *testing.T) {
 		t.Fatalf("the page has no block with a single undo command: %q", blocks)
 	}
 	undo := strings.NewReplacer("2026-05-04T12:03:00Z", "$from", "2026-05-04T12:10:00Z", "$to", "\n", "").Replace(blocks[i])
-	out := withFirstBackup(t, `
+	out := runWithBackupsEnabled(t, `
 now() { sleep 1; date -u +%Y-%m-%dT%H:%M:%SZ; }
 {
 	sleep 1

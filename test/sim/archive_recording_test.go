@@ -75,7 +75,7 @@ func (r *recording) bucketAt(name string, at time.Time) *recordedBucket {
 
 // recorder drives a cluster and keeps a recording.
 type recorder struct {
-	*rounds
+	*scriptedCluster
 	recording
 	rng *rand.Rand
 }
@@ -88,13 +88,13 @@ func record(t *testing.T, seed uint64, pause bool) (out recording) {
 	synctest.Test(t, func(t *testing.T) {
 		time.Sleep(9 * time.Minute) // nodes write packs at multiples of ten minutes
 		r := &recorder{rng: rand.New(rand.NewPCG(seed, 1))}
-		r.rounds = newRoundsOf(t, 4, 1, nil, func(c *cluster) {
+		r.scriptedCluster = newScriptedClusterOfSize(t, 4, 1, nil, func(c *cluster) {
 			for _, m := range c.members {
 				m.cfg.BaseInterval = 25 * time.Second
 			}
 		})
 		c := r.c
-		o := newOperator(newInjector(c, r.plan, c.trace, r.holds))
+		o := newOperator(newInjector(c, r.plan, c.trace, r.itemPlacement))
 		r.create("old")
 		r.work(3)
 		r.must((&run{plan: r.plan, c: c}).enableArchive())
@@ -214,7 +214,7 @@ func (r *recorder) restoreCopy(from, to string) {
 }
 
 // awaitRestore waits until a bucket opens, or returns why the archive is too incomplete for that.
-func (r *rounds) awaitRestore(bucket string) (problem string) {
+func (r *scriptedCluster) awaitRestore(bucket string) (problem string) {
 	r.await("the restore ends", time.Minute, func() error {
 		a, err := r.c.admin(0).DescribeArchive(r.Context(), &pb.DescribeArchiveRequest{})
 		r.must(err)

@@ -21,7 +21,7 @@ func rejectWrites(counts *batchCounts, nodes ...int) tap {
 	return func(m message) tapAction {
 		counts.count(m)
 		for _, node := range nodes {
-			if asked(-1, node, "Write")(m) || asked(-1, -1, antiEntropy...)(m) {
+			if matchRequests(-1, node, "Write")(m) || matchRequests(-1, -1, antiEntropy...)(m) {
 				return garbleRequest
 			}
 		}
@@ -33,8 +33,8 @@ func rejectWrites(counts *batchCounts, nodes ...int) tap {
 // stores it.
 func TestBatchWriteNeedsQuorum(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		w, counts := new(watcher), new(batchCounts)
-		r := newRounds(t, 0, w.pass, func(*cluster) {})
+		w, counts := new(switchableTap), new(batchCounts)
+		r := newScriptedCluster(t, 0, w.dispatch, func(*cluster) {})
 		k := r.put("item")
 		owners := r.owners(k)
 		w.set(rejectWrites(counts, owners[1], owners[2]))
@@ -56,8 +56,8 @@ func TestBatchWriteNeedsQuorum(t *testing.T) {
 // its coordinator missed.
 func TestBatchReadComparesDigests(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		w, counts := new(watcher), new(batchCounts)
-		r := newRounds(t, 0, w.pass, func(*cluster) {})
+		w, counts := new(switchableTap), new(batchCounts)
+		r := newScriptedCluster(t, 0, w.dispatch, func(*cluster) {})
 		k := r.put("item")
 		owners, key := r.owners(k), &pb.ItemKey{PartitionKey: k.Partition}
 		w.set(rejectWrites(counts, owners[0]))

@@ -20,13 +20,13 @@ func TestReadyNodesTakePuts(t *testing.T) {
 	for _, loss := range []float64{0, 1} {
 		for seed := range uint64(10) {
 			t.Run(fmt.Sprintf("loss=%v/%d", loss, seed), func(t *testing.T) {
-				synctest.Test(t, func(t *testing.T) { foundAndPut(t, seed, loss) })
+				synctest.Test(t, func(t *testing.T) { bootstrapAndPut(t, seed, loss) })
 			})
 		}
 	}
 }
 
-func foundAndPut(t *testing.T, seed uint64, loss float64) {
+func bootstrapAndPut(t *testing.T, seed uint64, loss float64) {
 	const nodes = 5
 	c, err := newCluster(&Plan{
 		Seed: seed, Nodes: nodes, Partitions: 64, MemTable: 1 << 20, MaxSiblings: 100, Clocks: make([]Clock, nodes), GossipLoss: loss,

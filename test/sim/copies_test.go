@@ -10,23 +10,23 @@ import (
 	"github.com/starling-db/starling/storage"
 )
 
-// copies uses each store's WAL to track which disks hold each item, including the disks of stopped
+// replicaTracker uses each store's WAL to track which disks hold each item, including the disks of stopped
 // nodes. It checks the invariant that a watched item's replica count never falls below its earlier
 // maximum, capped at the target count.
-type copies struct {
-	mu     sync.Mutex
-	on     map[string]map[int]bool // set of nodes, by storage key
-	want   map[string]int
-	have   map[string]int // highest replica count so far, capped at want
-	faults []string
+type replicaTracker struct {
+	mu        sync.Mutex
+	holders   map[string]map[int]bool // set of nodes, by storage key
+	want      map[string]int
+	highWater map[string]int // highest replica count so far, capped at want
+	faults    []string
 }
 
-func newCopies() *copies {
-	return &copies{on: map[string]map[int]bool{}, want: map[string]int{}, have: map[string]int{}}
+func newReplicaTracker() *replicaTracker {
+	return &replicaTracker{holders: map[string]map[int]bool{}, want: map[string]int{}, highWater: map[string]int{}}
 }
 
 // watch starts enforcing the invariant for an item, with a target of want replicas.
-func (c *copies) watch(k storage.Key, want int) {
+func (c *replicaTracker) watch(k storage.Key, want int) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	key := string(storage.AppendKey(nil, k))
@@ -34,9 +34,9 @@ func (c *copies) watch(k storage.Key, want int) {
 	c.check(key)
 }
 
-// note applies a node's WAL entries. A replica counts from the sync of its write until its deletion
+// applyWAL applies a node's WAL entries. A replica counts from the sync of its write until its deletion
 // is written, because even an unsynced deletion can survive a process crash.
-func (c *copies) note(node int, entries []walEntry, synced bool) {
+func (c *replicaTracker) applyWAL(node int, entries []walEntry, synced bool) {
 	there := map[string]bool{}
 	for _, w := range entries {
 		if w.key[0] == itemPrefix && (synced || w.deleted) {
@@ -50,36 +50,36 @@ func (c *copies) note(node int, entries []walEntry, synced bool) {
 	}
 }
 
-func (c *copies) set(key string, node int, there bool) {
-	if c.on[key] == nil {
-		c.on[key] = map[int]bool{}
+func (c *replicaTracker) set(key string, node int, there bool) {
+	if c.holders[key] == nil {
+		c.holders[key] = map[int]bool{}
 	}
-	if c.on[key][node] == there {
+	if c.holders[key][node] == there {
 		return
 	}
-	c.on[key][node] = there
+	c.holders[key][node] = there
 	c.check(key)
 }
 
-func (c *copies) check(key string) {
+func (c *replicaTracker) check(key string) {
 	disks := c.disks(key)
-	if n := len(disks); n < c.have[key] {
-		c.faults = append(c.faults, fmt.Sprintf("%q was on %d disks, and is on %v", key, c.have[key], disks))
+	if n := len(disks); n < c.highWater[key] {
+		c.faults = append(c.faults, fmt.Sprintf("%q was on %d disks, and is on %v", key, c.highWater[key], disks))
 	}
-	c.have[key] = max(c.have[key], min(len(disks), c.want[key]))
+	c.highWater[key] = max(c.highWater[key], min(len(disks), c.want[key]))
 }
 
-func (c *copies) disks(key string) (names []string) {
-	for _, node := range slices.Sorted(maps.Keys(c.on[key])) {
-		if c.on[key][node] {
+func (c *replicaTracker) disks(key string) (names []string) {
+	for _, node := range slices.Sorted(maps.Keys(c.holders[key])) {
+		if c.holders[key][node] {
 			names = append(names, nodeName(node))
 		}
 	}
 	return names
 }
 
-// found updates the tracked replicas of keys from a node's actual store.
-func (c *copies) found(node int, s *storage.Store, keys []storage.Key) error {
+// loadFromStore updates the tracked replicas of keys from a node's actual store.
+func (c *replicaTracker) loadFromStore(node int, s *storage.Store, keys []storage.Key) error {
 	for _, k := range keys {
 		state, err := s.Get(context.Background(), k)
 		if err != nil {
@@ -92,17 +92,17 @@ func (c *copies) found(node int, s *storage.Store, keys []storage.Key) error {
 	return nil
 }
 
-// lost forgets all replicas on a destroyed disk. It must be called before any item is watched.
-func (c *copies) lost(node int) {
+// forgetDisk forgets all replicas on a destroyed disk. It must be called before any item is watched.
+func (c *replicaTracker) forgetDisk(node int) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	for _, on := range c.on {
+	for _, on := range c.holders {
 		delete(on, node)
 	}
 }
 
-// differ returns an error if a node's store disagrees with the state derived from its WAL.
-func (c *copies) differ(node int, s *storage.Store, keys []storage.Key) error {
+// verifyAgainstStore returns an error if a node's store disagrees with the state derived from its WAL.
+func (c *replicaTracker) verifyAgainstStore(node int, s *storage.Store, keys []storage.Key) error {
 	if err := s.SetMeta("looked at", []byte{1}); err != nil { // also syncs all earlier writes
 		return err
 	}
@@ -112,7 +112,7 @@ func (c *copies) differ(node int, s *storage.Store, keys []storage.Key) error {
 			return err
 		}
 		c.mu.Lock()
-		told := c.on[string(storage.AppendKey(nil, k))][node]
+		told := c.holders[string(storage.AppendKey(nil, k))][node]
 		c.mu.Unlock()
 		if there := len(state.Versions) > 0; there != told {
 			return fmt.Errorf("%s is on %s: %v, and its log has told %v", k.Partition, nodeName(node), there, told)

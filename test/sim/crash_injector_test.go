@@ -7,13 +7,13 @@ import (
 
 // The two ways to crash just before a sync: a power failure loses the unsynced writes, whereas a
 // process kill keeps them.
-const lost, kept = "lost", "kept"
+const unsyncedLost, unsyncedKept = "lost", "kept"
 
-// killer counts protocol steps and crashes nodes at selected ones.
-type killer struct {
+// crashInjector counts protocol steps and crashes nodes at selected ones.
+type crashInjector struct {
 	c *cluster
-	// ended is called after a node has crashed.
-	ended func(node int)
+	// onCrash is called after a node has crashed.
+	onCrash func(node int)
 
 	mu    sync.Mutex
 	armed bool
@@ -22,8 +22,8 @@ type killer struct {
 	seen  []step // all steps reached, in order
 }
 
-// pass records a step and crashes the node if the step is a pending crash point.
-func (k *killer) pass(at step, node int) {
+// recordStep records a step and crashes the node if the step is a pending crash point.
+func (k *crashInjector) recordStep(at step, node int) {
 	k.mu.Lock()
 	if !k.armed {
 		k.mu.Unlock()
@@ -42,29 +42,29 @@ func (k *killer) pass(at step, node int) {
 	}
 	k.c.trace.add(hostID(node), "crashes at step %v", at)
 	keep := 0
-	if at.victim == kept {
+	if at.victim == unsyncedKept {
 		keep = 100
 	}
 	if k.c.crash(node, keep) {
-		k.ended(node)
+		k.onCrash(node)
 	}
 }
 
-func (k *killer) arm(armed bool) {
+func (k *crashInjector) arm(armed bool) {
 	k.mu.Lock()
 	defer k.mu.Unlock()
 	k.armed = armed
 }
 
 // saw reports whether a step of the given kind has occurred.
-func (k *killer) saw(kind string) bool {
+func (k *crashInjector) saw(kind string) bool {
 	k.mu.Lock()
 	defer k.mu.Unlock()
 	return slices.ContainsFunc(k.seen, func(s step) bool { return s.kind == kind })
 }
 
-// left returns the crash points that were not reached.
-func (k *killer) left() []step {
+// unreached returns the crash points that were not reached.
+func (k *crashInjector) unreached() []step {
 	k.mu.Lock()
 	defer k.mu.Unlock()
 	return slices.Clone(k.todo)

@@ -23,37 +23,37 @@ type operation struct {
 	name   string
 	change *pb.RingChange
 	want   []int // final members; nil aborts the change, unless it finishes first
-	// is reports whether a change that does not affect membership has been applied. It may be nil.
-	is func(*pb.DescribeRingResponse) bool
+	// isApplied reports whether a change that does not affect membership has been applied. It may be nil.
+	isApplied func(*pb.DescribeRingResponse) bool
 }
 
 var operations = []operation{
-	{name: "join", change: &pb.RingChange{Kind: pb.RingChange_KIND_ADD, Node: nodeName(comer)}, want: []int{0, 1, 2, 3, 4}},
+	{name: "join", change: &pb.RingChange{Kind: pb.RingChange_KIND_ADD, Node: nodeName(joiner)}, want: []int{0, 1, 2, 3, 4}},
 	{name: "leave", change: &pb.RingChange{Kind: pb.RingChange_KIND_LEAVE, Node: nodeName(leaver)}, want: []int{0, 1, 2}},
 	{name: "remove", change: &pb.RingChange{Kind: pb.RingChange_KIND_REMOVE, Node: nodeName(leaver)}, want: []int{0, 1, 2}},
 	{name: "replace", change: &pb.RingChange{Kind: pb.RingChange_KIND_REPLACE, Node: nodeName(leaver)}, want: []int{0, 1, 2, 3}},
 	{
 		name: "weight", change: &pb.RingChange{Kind: pb.RingChange_KIND_WEIGHT, Node: nodeName(leaver), Weight: 4}, want: []int{0, 1, 2, 3},
-		is: func(v *pb.DescribeRingResponse) bool { return otherWeight(v, nodeName(leaver)) == 4%3+1 },
+		isApplied: func(v *pb.DescribeRingResponse) bool { return otherWeight(v, nodeName(leaver)) == 4%3+1 },
 	},
 	{
 		name: "zone", change: &pb.RingChange{Kind: pb.RingChange_KIND_ZONE, Node: nodeName(leaver), Zone: "far"}, want: []int{0, 1, 2, 3},
-		is: func(v *pb.DescribeRingResponse) bool {
+		isApplied: func(v *pb.DescribeRingResponse) bool {
 			return slices.ContainsFunc(v.GetMembers(), func(m *pb.RingMember) bool { return m.GetZone() == "far" })
 		},
 	},
 	{
 		name: "split", change: &pb.RingChange{Kind: pb.RingChange_KIND_SPLIT, Partitions: 16}, want: []int{0, 1, 2, 3},
-		is: func(v *pb.DescribeRingResponse) bool { return v.GetPartitions() == 16 },
+		isApplied: func(v *pb.DescribeRingResponse) bool { return v.GetPartitions() == 16 },
 	},
-	{name: "abort", change: &pb.RingChange{Kind: pb.RingChange_KIND_REPLACE, Node: nodeName(leaver), With: nodeName(comer)}},
+	{name: "abort", change: &pb.RingChange{Kind: pb.RingChange_KIND_REPLACE, Node: nodeName(leaver), With: nodeName(joiner)}},
 }
 
 var (
-	writing = []string{lost, kept}
-	talking = []string{asks, answers}
-	moving  = []string{"join", "leave", "remove", "replace", "weight", "zone", "abort"} // a split moves no data
-	leaving = []string{"join", "leave", "weight", "zone", "abort"}                      // a live node gives up ranges
+	syncVictims    = []string{unsyncedLost, unsyncedKept}
+	messageVictims = []string{requester, responder}
+	streamingOps   = []string{"join", "leave", "remove", "replace", "weight", "zone", "abort"} // a split moves no data
+	droppingOps    = []string{"join", "leave", "weight", "zone", "abort"}                      // a live node gives up ranges
 )
 
 // stages lists the stages of a rebalance at which nodes crash. At a disk write, the crash either
@@ -65,28 +65,28 @@ var stages = []struct {
 	of   []string // operations that reach this stage; nil means all
 	late bool     // the step repeats, so also crash at its middle occurrence
 }{
-	{name: "changes are staged", kind: staged, at: writing},
-	{name: "an epoch is proposed", kind: "PREPARE", at: talking},
-	{name: "promised", kind: promised, at: writing},
-	{name: "accepted", kind: "ACCEPT", at: talking, late: true},
-	{name: "accepted, and perhaps decided", kind: accepted, at: writing, late: true},
-	{name: "decided, and known to one or some", kind: begun, at: writing, late: true},
-	{name: "others are told", kind: "PushState", at: talking},
-	{name: "others ask", kind: "PullState", at: talking},
-	{name: "a page is pulled", kind: "PullRange", at: talking, of: moving, late: true},
-	{name: "a page is merged", kind: pulled, at: writing, of: moving, late: true},
-	{name: "a source was read", kind: sourced, at: writing, of: moving, late: true},
-	{name: "a range is complete", kind: complete, at: writing, of: moving, late: true},
-	{name: "may the move end?", kind: "ReadMoves", at: talking, of: moving},
-	{name: "the end is decided, and known to one or some", kind: ended, at: writing, late: true},
-	{name: "may a range be dropped?", kind: dropping, at: talking, of: []string{"join", "leave", "weight", "zone"}},
-	{name: "ranges are dropped", kind: dropped, at: writing, of: leaving, late: true},
-	{name: "hints are handed on", kind: handedOn, at: writing, of: []string{"leave"}},
-	{name: "the node is gone", kind: gone, at: writing, of: []string{"leave", "abort"}},
+	{name: "changes are staged", kind: staged, at: syncVictims},
+	{name: "an epoch is proposed", kind: "PREPARE", at: messageVictims},
+	{name: "promised", kind: promised, at: syncVictims},
+	{name: "accepted", kind: "ACCEPT", at: messageVictims, late: true},
+	{name: "accepted, and perhaps decided", kind: accepted, at: syncVictims, late: true},
+	{name: "decided, and known to one or some", kind: rebalanceBegun, at: syncVictims, late: true},
+	{name: "others are told", kind: "PushState", at: messageVictims},
+	{name: "others ask", kind: "PullState", at: messageVictims},
+	{name: "a page is pulled", kind: "PullRange", at: messageVictims, of: streamingOps, late: true},
+	{name: "a page is merged", kind: itemsStreamed, at: syncVictims, of: streamingOps, late: true},
+	{name: "a source was read", kind: sourceProgress, at: syncVictims, of: streamingOps, late: true},
+	{name: "a range is complete", kind: complete, at: syncVictims, of: streamingOps, late: true},
+	{name: "may the move end?", kind: "ReadMoves", at: messageVictims, of: streamingOps},
+	{name: "the end is decided, and known to one or some", kind: rebalanceEnded, at: syncVictims, late: true},
+	{name: "may a range be dropped?", kind: dropping, at: messageVictims, of: []string{"join", "leave", "weight", "zone"}},
+	{name: "ranges are dropped", kind: dropped, at: syncVictims, of: droppingOps, late: true},
+	{name: "hints are handed on", kind: hintDelivered, at: syncVictims, of: []string{"leave"}},
+	{name: "the node is gone", kind: gone, at: syncVictims, of: []string{"leave", "abort"}},
 }
 
-// crashesTogether is the maximum number of crashes per run. They occur at widely separated stages.
-const crashesTogether = 4
+// crashesPerRun is the maximum number of crashes per run. They occur at widely separated stages.
+const crashesPerRun = 4
 
 // TestCrashAtEachRebalanceStep runs every kind of topology change and crashes nodes at each stage,
 // restarting them within seconds. The change must complete, and each item must end up on exactly
@@ -97,8 +97,8 @@ func TestCrashAtEachRebalanceStep(t *testing.T) {
 	for _, op := range operations {
 		t.Run(op.name, func(t *testing.T) {
 			seen, _ := op.run(t)
-			steps := op.steps(t, seen)
-			runs := (len(steps) + crashesTogether - 1) / crashesTogether
+			steps := op.crashPoints(t, seen)
+			runs := (len(steps) + crashesPerRun - 1) / crashesPerRun
 			for i := range runs {
 				var at []step
 				for j := i; j < len(steps); j += runs {
@@ -122,8 +122,8 @@ func TestCrashAtEachRebalanceStep(t *testing.T) {
 	}
 }
 
-// steps selects crash points from the steps of a crash-free run, in order of occurrence.
-func (op operation) steps(t *testing.T, seen []step) (out []step) {
+// crashPoints selects crash points from the steps of a crash-free run, in order of occurrence.
+func (op operation) crashPoints(t *testing.T, seen []step) (out []step) {
 	for _, s := range stages {
 		if s.of != nil && !slices.Contains(s.of, op.name) {
 			continue
@@ -153,27 +153,27 @@ func (op operation) steps(t *testing.T, seen []step) (out []step) {
 // and the crash points that were not reached.
 func (op operation) run(t *testing.T, at ...step) (seen, left []step) {
 	synctest.Test(t, func(t *testing.T) {
-		m := newMover(t, false, slices.Clone(at)...)
-		m.carryOut(op)
-		seen, left = m.seen, m.left()
+		m := newRebalanceObserver(t, false, slices.Clone(at)...)
+		m.runOperation(op)
+		seen, left = m.seen, m.unreached()
 	})
 	return seen, left
 }
 
-// carryOut writes items and performs the topology change while tracking their replica counts.
-func (m *mover) carryOut(op operation) {
+// runOperation writes items and performs the topology change while tracking their replica counts.
+func (m *rebalanceObserver) runOperation(op operation) {
 	for i := range 32 {
 		m.put(fmt.Sprint("item-", i))
 	}
-	m.claim()
+	m.advanceWatermarks()
 	switch op.name {
 	case "join", "abort":
-		m.in.activate(comer)
+		m.in.activate(joiner)
 	case "leave":
-		m.standIn()
+		m.storeHintOnLeaver()
 	case "remove", "replace":
 		m.in.destroy(leaver)
-		m.copies.lost(leaver)
+		m.copies.forgetDisk(leaver)
 		if op.name == "replace" {
 			m.in.activate(leaver)
 		}
@@ -186,40 +186,40 @@ func (m *mover) carryOut(op operation) {
 		m.copies.watch(k, 3)
 	}
 	m.arm(true)
-	m.ask(op)
+	m.submitChange(op)
 	m.await("the ring is as it was asked for", 3*time.Minute, func() error {
 		m.in.supervise()
-		return m.ended(op)
+		return m.checkCompleted(op)
 	})
 	m.arm(false)
-	if op.want == nil && m.rounds.c.running(leaver) != nil { // an aborted change can be retried
-		op.want = []int{0, 1, 2, comer}
-		m.ask(op)
+	if op.want == nil && m.scriptedCluster.c.running(leaver) != nil { // an aborted change can be retried
+		op.want = []int{0, 1, 2, joiner}
+		m.submitChange(op)
 		m.await("the ring is as it was asked for", 3*time.Minute, func() error {
 			m.in.supervise()
-			return m.ended(op)
+			return m.checkCompleted(op)
 		})
 	}
-	m.findHoldings()
+	m.reloadPlacement()
 	m.await("all items are where they belong", 2*time.Minute, m.converged)
 	for _, i := range m.all() {
-		m.must(m.copies.differ(i, m.store(i), m.keys))
+		m.must(m.copies.verifyAgainstStore(i, m.store(i), m.keys))
 	}
 	for _, fault := range m.copies.faults {
 		m.Error(fault)
 	}
 }
 
-// standIn stores a hint on the leaving node for an owner that lacks the item, and blocks hinted
+// storeHintOnLeaver stores a hint on the leaving node for an owner that lacks the item, and blocks hinted
 // handoff until the node has left the ring.
-func (m *mover) standIn() {
+func (m *rebalanceObserver) storeHintOnLeaver() {
 	var k storage.Key
 	for i := 0; k.Partition == nil || slices.Contains(m.owners(k), leaver); i++ {
 		k = m.key(fmt.Sprint("stood-in-for-", i))
 	}
-	m.lose(func(msg message) bool {
+	m.dropRequests(func(msg message) bool {
 		return !msg.isReply && msg.from == leaver && (msg.kind == "Handoff" || msg.is("Write")) &&
-			m.rounds.c.running(leaver).Epoch().Number < 2
+			m.scriptedCluster.c.running(leaver).Epoch().Number < 2
 	})
 	owners := m.owners(k)
 	h := m.store(leaver).WatermarkStore().ClosedTimestamp() + 1
@@ -234,9 +234,9 @@ func (m *mover) standIn() {
 	m.keys = append(m.keys, k)
 }
 
-// ask starts the rebalance, and aborts it if op requires that. Errors are only traced, because a
+// submitChange starts the rebalance, and aborts it if op requires that. Errors are only traced, because a
 // crash can lose the request; the completion check then resubmits it.
-func (m *mover) ask(op operation) {
+func (m *rebalanceObserver) submitChange(op operation) {
 	patience := 3 * time.Second
 	if op.want == nil { // not resubmitted, and a newly started node may be briefly unreachable
 		patience = 20 * time.Second
@@ -245,17 +245,17 @@ func (m *mover) ask(op operation) {
 	defer cancel()
 	err := m.o.begin(ctx, proto.CloneOf(op.change))
 	if op.want == nil && err == nil {
-		for began := time.Now(); time.Since(began) < time.Second && !(m.saw(pulled) && m.saw(complete)); {
+		for began := time.Now(); time.Since(began) < time.Second && !(m.saw(itemsStreamed) && m.saw(complete)); {
 			time.Sleep(10 * time.Millisecond)
 		}
 		err = m.o.abort(ctx)
 	}
-	m.rounds.c.trace.add(clients, "asked for %v: %v", op.change.GetKind(), err)
+	m.scriptedCluster.c.trace.add(clients, "asked for %v: %v", op.change.GetKind(), err)
 }
 
-// ended returns nil if the operation has completed, and otherwise the reason it has not. If the
+// checkCompleted returns nil if the operation has completed, and otherwise the reason it has not. If the
 // ring is stable but does not reflect the change, it resubmits the change.
-func (m *mover) ended(op operation) error {
+func (m *rebalanceObserver) checkCompleted(op operation) error {
 	ctx, cancel := context.WithTimeout(context.Background(), 5*time.Second)
 	defer cancel()
 	view, err := m.o.describeRing(ctx)
@@ -266,12 +266,12 @@ func (m *mover) ended(op operation) error {
 		return fmt.Errorf("epoch %d still moves: %v", view.GetEpoch(), view.GetWaiting())
 	}
 	have := memberIndexes(view)
-	if slices.Sort(have); op.want != nil && !slices.Equal(have, op.want) || len(m.in.lostMembers(view)) > 0 || op.is != nil && !op.is(view) {
-		m.ask(op)
+	if slices.Sort(have); op.want != nil && !slices.Equal(have, op.want) || len(m.in.lostMembers(view)) > 0 || op.isApplied != nil && !op.isApplied(view) {
+		m.submitChange(op)
 		return fmt.Errorf("members %v", have)
 	}
-	if op.want == nil && m.waitedFor(comer) {
-		return fmt.Errorf("%s was not taken in, and has not said that nobody need wait for it", nodeName(comer))
+	if op.want == nil && m.isDeparting(joiner) {
+		return fmt.Errorf("%s was not taken in, and has not said that nobody need wait for it", nodeName(joiner))
 	}
 	if why := m.o.stabilizeStep(ctx, view, 0); why != "" {
 		return errors.New(why)
@@ -279,13 +279,13 @@ func (m *mover) ended(op operation) error {
 	// Deletions reach the WAL only with the next synced write. Force one, because that is also a
 	// crash point.
 	for _, i := range m.all() {
-		if n := m.rounds.c.running(i); n != nil {
-			m.rounds.c.trace.add(hostID(i), "has written all: %v", n.Store().SetMeta("written", nil))
+		if n := m.scriptedCluster.c.running(i); n != nil {
+			m.scriptedCluster.c.trace.add(hostID(i), "has written all: %v", n.Store().SetMeta("written", nil))
 		}
 	}
 	time.Sleep(time.Second) // wait for any crash at that step
 	for _, i := range m.all() {
-		if m.rounds.c.running(i) == nil {
+		if m.scriptedCluster.c.running(i) == nil {
 			// A departed node is restarted too, until it has handed off its data.
 			return fmt.Errorf("%s is down", nodeName(i))
 		}
@@ -293,11 +293,11 @@ func (m *mover) ended(op operation) error {
 	return nil
 }
 
-// waitedFor reports whether any node's metadata lists the given node as departed but not yet gone.
-func (m *mover) waitedFor(node int) bool {
+// isDeparting reports whether any node's metadata lists the given node as departed but not yet gone.
+func (m *rebalanceObserver) isDeparting(node int) bool {
 	id := hex.EncodeToString(m.idOf(node))
-	m.looking.Lock()
-	defer m.looking.Unlock()
+	m.observerMu.Lock()
+	defer m.observerMu.Unlock()
 	for _, doc := range m.docs {
 		if d := doc.GetDeparted()[id]; d != nil && !d.GetGone() {
 			return true

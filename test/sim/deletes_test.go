@@ -29,8 +29,8 @@ const purgeWithin = 2*deletesRepair + deletesRepair/5 + 15*time.Second + causal.
 
 const deletesRepair = 30 * time.Second
 
-// deletes is a five-node test cluster and the items written to it.
-type deletes struct {
+// deleteScenario is a five-node test cluster and the items written to it.
+type deleteScenario struct {
 	*testing.T
 	c      *cluster
 	rng    *rand.Rand
@@ -49,9 +49,9 @@ func TestDeletedStaysDeleted(t *testing.T) {
 	deletedStaysDeleted(t, "default")
 }
 
-// TestDeletedStaysDeletedInLine runs the same scenario on a linearizable bucket, where purging a
+// TestDeletedStaysDeletedLinearizable runs the same scenario on a linearizable bucket, where purging a
 // tombstone also discards Paxos promises and request IDs.
-func TestDeletedStaysDeletedInLine(t *testing.T) {
+func TestDeletedStaysDeletedLinearizable(t *testing.T) {
 	long.Test(t)
 	deletedStaysDeleted(t, linearBucket)
 }
@@ -64,7 +64,7 @@ func deletedStaysDeleted(t *testing.T, bucket string) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		d := &deletes{T: t, c: c, rng: p.rng("deletes"), name: bucket}
+		d := &deleteScenario{T: t, c: c, rng: p.rng("deletes"), name: bucket}
 		defer func() {
 			c.close()
 			time.Sleep(time.Minute) // wait for in-flight memberlist probes to time out
@@ -72,18 +72,18 @@ func deletedStaysDeleted(t *testing.T, bucket string) {
 				t.Log(trace.String())
 			}
 		}()
-		d.story()
+		d.runScenario()
 	})
 }
 
-func (d *deletes) must(err error) {
+func (d *deleteScenario) must(err error) {
 	d.Helper()
 	if err != nil {
 		d.Fatal(err)
 	}
 }
 
-func (d *deletes) story() {
+func (d *deleteScenario) runScenario() {
 	for i := range d.c.members {
 		d.must(d.c.start(i))
 	}
@@ -127,13 +127,13 @@ func (d *deletes) story() {
 	d.checkDisks("after it was rebuilt")
 }
 
-func (d *deletes) deleted(i int) bool { return i%10 != 9 }
+func (d *deleteScenario) deleted(i int) bool { return i%10 != 9 }
 
 // fill writes all items and finds their owners.
-func (d *deletes) fill(n int) {
+func (d *deleteScenario) fill(n int) {
 	ctx := context.Background()
 	if d.name == linearBucket {
-		d.bucket = makeLineBucket(d, d.c)
+		d.bucket = createLinearizableBucket(d, d.c)
 	} else {
 		list, err := d.c.admin(0).ListBuckets(ctx, &pb.ListBucketsRequest{})
 		d.must(err)
@@ -157,7 +157,7 @@ func (d *deletes) fill(n int) {
 		}
 		d.owned = append(d.owned, owners[p])
 	}
-	d.each(func(i, at int, id []byte) error {
+	d.forEachItem(func(i, at int, id []byte) error {
 		_, err := d.c.kv(at).Put(ctx, &pb.PutRequest{
 			Bucket: d.name, Key: &pb.ItemKey{PartitionKey: d.keys[i]}, Value: fmt.Append(nil, i), RequestId: id,
 		})
@@ -165,8 +165,8 @@ func (d *deletes) fill(n int) {
 	}, func(int) bool { return true })
 }
 
-// each concurrently calls do for each item selected by of, retrying on other nodes after errors.
-func (d *deletes) each(do func(i, at int, id []byte) error, of func(i int) bool) {
+// forEachItem concurrently calls do for each item selected by of, retrying on other nodes after errors.
+func (d *deleteScenario) forEachItem(do func(i, at int, id []byte) error, of func(i int) bool) {
 	var next atomic.Int64
 	ids := newSeededReader(d.rng)
 	var working sync.WaitGroup
@@ -199,8 +199,8 @@ func (d *deletes) each(do func(i, at int, id []byte) error, of func(i int) bool)
 }
 
 // deleteMost deletes 90% of the items, rotating among coordinators.
-func (d *deletes) deleteMost() {
-	d.each(func(i, at int, id []byte) error {
+func (d *deleteScenario) deleteMost() {
+	d.forEachItem(func(i, at int, id []byte) error {
 		ctx, cancel := context.WithTimeout(context.Background(), 5*time.Second)
 		defer cancel()
 		_, err := d.c.kv(at).Delete(ctx, &pb.DeleteRequest{Bucket: d.name, Key: &pb.ItemKey{PartitionKey: d.keys[i]}, RequestId: id})
@@ -210,7 +210,7 @@ func (d *deletes) deleteMost() {
 
 // crashOthers repeatedly crashes and restarts a random node with an index below but, until ctx
 // ends.
-func (d *deletes) crashOthers(ctx context.Context, but int) {
+func (d *deleteScenario) crashOthers(ctx context.Context, but int) {
 	for sleep(ctx, 300*time.Millisecond) == nil {
 		i := d.rng.IntN(but)
 		d.c.crash(i, 50)
@@ -224,14 +224,14 @@ func (d *deletes) crashOthers(ctx context.Context, but int) {
 }
 
 // disk opens a store on a snapshot of node i's disk.
-func (d *deletes) disk(i int) *storage.Store {
+func (d *deleteScenario) disk(i int) *storage.Store {
 	var fs vfs.FS = d.c.members[i].disk.image(100)
 	s, err := storage.Open(storage.Options{Dir: d.c.members[i].cfg.Dir, FS: fs, CacheBytes: 1 << 20, MemTableBytes: 1 << 20})
 	d.must(err)
 	return s
 }
 
-func (d *deletes) copyOf(s *storage.Store, i int) causal.State {
+func (d *deleteScenario) copyOf(s *storage.Store, i int) causal.State {
 	key := d.keys[i]
 	state, err := s.Get(context.Background(), storage.Key{Bucket: d.bucket, Token: uint64(ring.TokenOf(d.bucket, key)), Partition: key})
 	d.must(err)
@@ -239,7 +239,7 @@ func (d *deletes) copyOf(s *storage.Store, i int) causal.State {
 }
 
 // tombstones counts the tombstones that other owners hold for the given node's items.
-func (d *deletes) tombstones(of int) (n int) {
+func (d *deleteScenario) tombstones(of int) (n int) {
 	for _, at := range others(5, []int{of}) {
 		s := d.disk(at)
 		for i := range d.keys {
@@ -257,7 +257,7 @@ func (d *deletes) tombstones(of int) (n int) {
 
 // checkDisks checks that no disk has a deleted item or its tombstone, and that every other item is
 // on exactly its owners.
-func (d *deletes) checkDisks(when string) {
+func (d *deleteScenario) checkDisks(when string) {
 	wrong := 0
 	for at := range 5 {
 		s := d.disk(at)
@@ -278,7 +278,7 @@ func (d *deletes) checkDisks(when string) {
 
 // checkReads reads all items in random order through one node, at R=1 and at the default level.
 // Only the deleted items may be absent.
-func (d *deletes) checkReads(when string, at int) {
+func (d *deleteScenario) checkReads(when string, at int) {
 	back := 0
 	for _, i := range d.rng.Perm(len(d.keys)) {
 		for _, level := range []*pb.Consistency{{Kind: &pb.Consistency_Replicas{Replicas: 1}}, nil} {

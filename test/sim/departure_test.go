@@ -16,30 +16,30 @@ import (
 // may have held hints, so tombstone GC must stall until an operator declares the node gone.
 func TestDepartingNodeDies(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		m := newMover(t, true)
+		m := newRebalanceObserver(t, true)
 		for i := range 8 {
 			m.put(fmt.Sprint("item-", i))
 		}
 		ctx, cancel := context.WithTimeout(context.Background(), time.Hour)
 		defer cancel()
 		m.must(m.o.begin(ctx, &pb.RingChange{Kind: pb.RingChange_KIND_LEAVE, Node: nodeName(leaver)}))
-		for m.rounds.c.running(0).Epoch().Number < 2 {
+		for m.scriptedCluster.c.running(0).Epoch().Number < 2 {
 			time.Sleep(time.Millisecond)
 		}
 		m.in.destroy(leaver)
-		m.findHoldings()
+		m.reloadPlacement()
 		before := m.store(0).WatermarkStore().ClosedTimestamp()
 		time.Sleep(twoRounds)
-		if m.floorsReach(before+1) == nil {
+		if m.watermarksReach(before+1) == nil {
 			t.Error("floors rise though the node that has left may hold a hint")
 		}
 		view, err := m.o.describeRing(ctx)
 		if m.must(err); !slices.ContainsFunc(view.GetMembers(), (*pb.RingMember).GetDeparting) {
 			t.Errorf("nobody is departing: %v", view.GetMembers())
 		}
-		_, err = m.rounds.c.admin(0).SkipNodes(ctx, &pb.SkipNodesRequest{Nodes: []string{nodeName(leaver)}})
+		_, err = m.scriptedCluster.c.admin(0).SkipNodes(ctx, &pb.SkipNodesRequest{Nodes: []string{nodeName(leaver)}})
 		m.must(err)
-		m.await("floors rise again", twoRounds, func() error { return m.floorsReach(before + 1) })
+		m.await("floors rise again", twoRounds, func() error { return m.watermarksReach(before + 1) })
 		if view, err = m.o.describeRing(ctx); err != nil || slices.ContainsFunc(view.GetMembers(), (*pb.RingMember).GetDeparting) {
 			t.Errorf("it still departs: %v, %v", view.GetMembers(), err)
 		}
@@ -50,24 +50,24 @@ func TestDepartingNodeDies(t *testing.T) {
 // arises when a W=1 write is acknowledged and the owner crashes before storing hints.
 func TestLastCopyLeaves(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		m := newMover(t, true)
+		m := newRebalanceObserver(t, true)
 		for i := range 64 {
 			if k := m.key(fmt.Sprint("item-", i)); slices.Contains(m.owners(k), leaver) {
-				m.late(leaver, k)
+				m.putOnOneOwner(leaver, k)
 			}
 		}
-		m.in.activate(comer)
+		m.in.activate(joiner)
 		time.Sleep(2 * time.Second)
 		ctx, cancel := context.WithTimeout(context.Background(), time.Minute)
 		defer cancel()
-		m.must(m.o.begin(ctx, &pb.RingChange{Kind: pb.RingChange_KIND_REPLACE, Node: nodeName(leaver), With: nodeName(comer)}))
+		m.must(m.o.begin(ctx, &pb.RingChange{Kind: pb.RingChange_KIND_REPLACE, Node: nodeName(leaver), With: nodeName(joiner)}))
 		m.await("it has left", time.Minute, func() error {
-			if m.in.supervise(); !m.rounds.c.idle(leaver) {
+			if m.in.supervise(); !m.scriptedCluster.c.idle(leaver) {
 				return errors.New("it runs")
 			}
 			return nil
 		})
-		m.findHoldings()
+		m.reloadPlacement()
 		m.await("all items are where they belong", twoRounds, m.converged)
 	})
 }

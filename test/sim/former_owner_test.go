@@ -13,10 +13,10 @@ import (
 	"github.com/starling-db/starling/storage"
 )
 
-// returned is a cluster in which node old owns a partition again. It still has items that were
+// formerOwnerCluster is a cluster in which node old owns a partition again. It still has items that were
 // deleted, and whose tombstones were purged, while it was not an owner.
-type returned struct {
-	*promises
+type formerOwnerCluster struct {
+	*rebalanceScenario
 	ids   map[string]uint64 // bucket IDs by name
 	items []storage.Key
 }
@@ -25,11 +25,11 @@ type returned struct {
 // has its own item, and each quorum consists of the former owner and one other owner.
 func TestFormerOwnerReturns(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		w := new(watcher)
-		p := &promises{rounds: newRounds(t, 0, w.pass, func(*cluster) {}), watcher: w, next: -1}
-		p.o = newOperator(newInjector(p.rounds.c, p.plan, p.rounds.c.trace, p.holds))
-		r := &returned{promises: p, ids: map[string]uint64{"default": p.bucket}}
-		r.ids[linearBucket] = makeLineBucket(p, p.rounds.c)
+		w := new(switchableTap)
+		p := &rebalanceScenario{scriptedCluster: newScriptedCluster(t, 0, w.dispatch, func(*cluster) {}), switchableTap: w, next: -1}
+		p.o = newOperator(newInjector(p.scriptedCluster.c, p.plan, p.scriptedCluster.c.trace, p.itemPlacement))
+		r := &formerOwnerCluster{rebalanceScenario: p, ids: map[string]uint64{"default": p.bucket}}
+		r.ids[linearBucket] = createLinearizableBucket(p, p.scriptedCluster.c)
 		heavy := p.findDetour()
 
 		read, created, added, updated := r.add(linearBucket), r.add(linearBucket), r.add(linearBucket), r.add(linearBucket)
@@ -38,28 +38,28 @@ func TestFormerOwnerReturns(t *testing.T) {
 		beforeDelete := r.get(updated).GetContext()
 		r.change(fenced, &pb.ChangeRequest{Fence: 9, Action: &pb.ChangeRequest_Put{}})
 
-		r.block(asked(p.old, -1, "ReadMoves"))
-		p.weigh(heavy, 3)
+		r.block(matchRequests(p.old, -1, "ReadMoves"))
+		p.setWeight(heavy, 3)
 		for _, k := range r.items {
 			m := &pb.DeleteRequest{Bucket: r.bucketOf(k), Key: itemKey(k)}
-			_, err := p.rounds.c.kv(p.b).Delete(context.Background(), m)
+			_, err := p.scriptedCluster.c.kv(p.b).Delete(context.Background(), m)
 			p.must(err)
 		}
 		afterDelete := r.get(updated).GetContext()
-		p.passTime(pastAll)
+		p.advanceClocks(pastPurgeAge)
 		p.await("the tombstones are purged", 2*twoRounds, r.purged)
 
 		unrepaired := []func(message) bool{
-			asked(p.old, -1, "ReadMoves", "PullRange", "CompareItems"), asked(-1, p.old, "CompareItems"),
+			matchRequests(p.old, -1, "ReadMoves", "PullRange", "CompareItems"), matchRequests(-1, p.old, "CompareItems"),
 		}
 		r.block(unrepaired...)
-		p.weigh(heavy, 1)
+		p.setWeight(heavy, 1)
 		for _, k := range r.items {
 			if !p.state(p.old, k).Live() {
 				t.Fatalf("the former owner has not kept %s", k.Partition)
 			}
 		}
-		r.block(append(unrepaired, asked(-1, p.c, "Vote", "Read", "Range"))...)
+		r.block(append(unrepaired, matchRequests(-1, p.c, "Vote", "Read", "Range"))...)
 
 		for _, k := range []storage.Key{read, siblingRead} {
 			if got := r.get(k).GetVersions(); len(got) > 0 {
@@ -103,7 +103,7 @@ func ifSeen(context []byte) *pb.Condition {
 	return &pb.Condition{Is: &pb.Condition_Context{Context: context}}
 }
 
-func (r *returned) bucketOf(k storage.Key) string {
+func (r *formerOwnerCluster) bucketOf(k storage.Key) string {
 	if k.Bucket == r.ids[linearBucket] {
 		return linearBucket
 	}
@@ -111,7 +111,7 @@ func (r *returned) bucketOf(k storage.Key) string {
 }
 
 // block makes the matching requests fail, replacing any earlier filter.
-func (r *returned) block(lost ...func(message) bool) {
+func (r *formerOwnerCluster) block(lost ...func(message) bool) {
 	r.set(func(m message) tapAction {
 		for _, is := range lost {
 			if is(m) {
@@ -123,8 +123,8 @@ func (r *returned) block(lost ...func(message) bool) {
 }
 
 // add writes the number 41 to a new item in the partition that moves.
-func (r *returned) add(bucket string) storage.Key {
-	k, layout := storage.Key{Bucket: r.ids[bucket]}, r.holds.layout
+func (r *formerOwnerCluster) add(bucket string) storage.Key {
+	k, layout := storage.Key{Bucket: r.ids[bucket]}, r.itemPlacement.layout
 	for i := 0; ; i++ {
 		k.Partition = fmt.Appendf(nil, "item-%d-%d", len(r.items), i)
 		token := ring.TokenOf(k.Bucket, k.Partition)
@@ -134,15 +134,15 @@ func (r *returned) add(bucket string) storage.Key {
 		}
 	}
 	m := &pb.PutRequest{Bucket: bucket, Key: itemKey(k), Value: []byte("41")}
-	_, err := r.rounds.c.kv(r.old).Put(context.Background(), m)
+	_, err := r.scriptedCluster.c.kv(r.old).Put(context.Background(), m)
 	r.must(err)
 	r.items = append(r.items, k)
 	return k
 }
 
-func (r *returned) purged() error { return errors.Join(r.absentOn(r.b), r.absentOn(r.c)) }
+func (r *formerOwnerCluster) purged() error { return errors.Join(r.absentOn(r.b), r.absentOn(r.c)) }
 
-func (r *returned) absentOn(node int) error {
+func (r *formerOwnerCluster) absentOn(node int) error {
 	for _, k := range r.items {
 		if state := r.state(node, k); len(state.Versions) > 0 {
 			return fmt.Errorf("%s has %s: %v", nodeName(node), k.Partition, state.Versions)
@@ -151,37 +151,37 @@ func (r *returned) absentOn(node int) error {
 	return nil
 }
 
-// through sends a request to the former owner until it succeeds.
-func through[Resp any](r *returned, send func(context.Context, pb.KVClient) (Resp, error)) (resp Resp) {
+// viaFormerOwner sends a request to the former owner until it succeeds.
+func viaFormerOwner[Resp any](r *formerOwnerCluster, send func(context.Context, pb.KVClient) (Resp, error)) (resp Resp) {
 	r.Helper()
 	r.await("a request succeeds", time.Minute, func() (err error) {
-		resp, err = send(context.Background(), r.rounds.c.kv(r.old))
+		resp, err = send(context.Background(), r.scriptedCluster.c.kv(r.old))
 		return err
 	})
 	return resp
 }
 
-func (r *returned) get(k storage.Key) *pb.GetResponse {
+func (r *formerOwnerCluster) get(k storage.Key) *pb.GetResponse {
 	m := &pb.GetRequest{Bucket: r.bucketOf(k), Key: itemKey(k), Options: &pb.ReadOptions{Mode: mode(true)}}
-	return through(r, func(ctx context.Context, kv pb.KVClient) (*pb.GetResponse, error) {
+	return viaFormerOwner(r, func(ctx context.Context, kv pb.KVClient) (*pb.GetResponse, error) {
 		return kv.Get(ctx, m)
 	})
 }
 
-func (r *returned) query(k storage.Key) []*pb.Item {
+func (r *formerOwnerCluster) query(k storage.Key) []*pb.Item {
 	m := &pb.QueryRequest{Bucket: r.bucketOf(k), PartitionKey: k.Partition, Options: &pb.ReadOptions{Mode: mode(true)}}
-	return through(r, func(ctx context.Context, kv pb.KVClient) (*pb.QueryResponse, error) {
+	return viaFormerOwner(r, func(ctx context.Context, kv pb.KVClient) (*pb.QueryResponse, error) {
 		return kv.Query(ctx, m)
 	}).GetItems()
 }
 
-func (r *returned) change(k storage.Key, m *pb.ChangeRequest) *pb.ChangeResponse {
+func (r *formerOwnerCluster) change(k storage.Key, m *pb.ChangeRequest) *pb.ChangeResponse {
 	m.Bucket, m.Key = linearBucket, itemKey(k)
-	return through(r, func(ctx context.Context, kv pb.KVClient) (*pb.ChangeResponse, error) {
+	return viaFormerOwner(r, func(ctx context.Context, kv pb.KVClient) (*pb.ChangeResponse, error) {
 		return kv.Change(ctx, m)
 	})
 }
 
-func (r *returned) putIf(k storage.Key, c *pb.Condition) *pb.ChangeResponse {
+func (r *formerOwnerCluster) putIf(k storage.Key, c *pb.Condition) *pb.ChangeResponse {
 	return r.change(k, &pb.ChangeRequest{Condition: c, Action: &pb.ChangeRequest_Put{Put: []byte("new")}})
 }

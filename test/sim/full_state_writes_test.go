@@ -8,18 +8,18 @@ import (
 	pb "github.com/starling-db/starling/proto/starling/v1"
 )
 
-// TestWritesAreWholeStates checks that replication sends an item's full state. If only one owner
+// TestWritesReplicateFullState checks that replication sends an item's full state. If only one owner
 // has a version, the next write that it coordinates must deliver both versions to the others.
-func TestWritesAreWholeStates(t *testing.T) {
+func TestWritesReplicateFullState(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		r := newRounds(t, 0, nil, func(c *cluster) {
+		r := newScriptedCluster(t, 0, nil, func(c *cluster) {
 			for _, m := range c.members {
 				m.cfg.RepairInterval = 0 // anti-entropy would mask the bug
 			}
 		})
 		k := r.key("item")
 		owners := r.owners(k)
-		r.late(owners[0], k)
+		r.putOnOneOwner(owners[0], k)
 		_, err := r.c.kv(owners[0]).Put(context.Background(), &pb.PutRequest{
 			Bucket: "default", Key: &pb.ItemKey{PartitionKey: k.Partition}, Value: []byte("second"), Options: &pb.WriteOptions{W: replicas(3)},
 		})

@@ -19,21 +19,21 @@ import (
 
 // tokenScript runs scripted sessions at R = W = 1 on four nodes without anti-entropy.
 type tokenScript struct {
-	*rounds
-	watcher  *watcher
+	*scriptedCluster
+	watcher  *switchableTap
 	log      *log
 	sessions int
 }
 
 func newTokenScript(t *testing.T) *tokenScript {
-	w, start := new(watcher), time.Now()
-	r := newRounds(t, 0, w.pass, func(c *cluster) {
+	w, start := new(switchableTap), time.Now()
+	r := newScriptedCluster(t, 0, w.dispatch, func(c *cluster) {
 		for _, m := range c.members {
 			m.cfg.RepairInterval = 0
 		}
 	})
 	recorder := history.NewRecorder(func() time.Duration { return time.Since(start) })
-	return &tokenScript{rounds: r, watcher: w, log: &log{recorder, start, r.c.trace, new(injector)}}
+	return &tokenScript{scriptedCluster: r, watcher: w, log: &log{recorder, start, r.c.trace, new(injector)}}
 }
 
 func (s *tokenScript) newSession(token bool) *session {
@@ -116,7 +116,7 @@ func (s *tokenScript) addsNoMessage() {
 	count := func(token bool, level int) int64 {
 		var n atomic.Int64
 		s.watcher.set(func(m message) tapAction {
-			if asked(-1, -1, "Read", "Write", "Forward")(m) {
+			if matchRequests(-1, -1, "Read", "Write", "Forward")(m) {
 				n.Add(1)
 			}
 			return deliver
@@ -278,7 +278,7 @@ func (s *tokenScript) partition() {
 func TestSessionReadsOwnWrites(t *testing.T) {
 	long.Test(t)
 	synctest.Test(t, func(t *testing.T) {
-		s := &tokenScript{rounds: newRounds(t, 0, nil, func(*cluster) {})}
+		s := &tokenScript{scriptedCluster: newScriptedCluster(t, 0, nil, func(*cluster) {})}
 		s.setLinks(0, memnet.LinkState{Delay: 20 * time.Millisecond})
 		control := s.missedWrites(1000, s.c.kv)
 		var token string

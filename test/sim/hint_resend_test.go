@@ -16,8 +16,8 @@ import (
 // must be retained until the owner also has the new version.
 func TestChangedHintIsSentAgain(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		w := new(watcher)
-		r := newRounds(t, 0, w.pass, func(c *cluster) {
+		w := new(switchableTap)
+		r := newScriptedCluster(t, 0, w.dispatch, func(c *cluster) {
 			for _, m := range c.members {
 				m.cfg.RepairInterval = 0 // anti-entropy would mask the bug
 			}

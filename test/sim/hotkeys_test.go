@@ -17,7 +17,7 @@ import (
 
 // hotKey is an item on three nodes that a test overwrites through the nodes of its choice.
 type hotKey struct {
-	*rounds
+	*scriptedCluster
 	k storage.Key
 }
 
@@ -30,7 +30,7 @@ func TestHotKeys(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
-				r := newRoundsOf(t, 3, 0, nil, func(*cluster) {})
+				r := newScriptedClusterOfSize(t, 3, 0, nil, func(*cluster) {})
 				story(hotKey{r, r.key("hot")})
 			})
 		})
@@ -137,7 +137,7 @@ func restartsWhileNodeIsDown(h hotKey) {
 	if merged := causal.Merge(causal.Siblings, before, h.state(2, h.k)); len(merged.Versions) != 1 {
 		h.Errorf("the item has %d versions after the node has returned, want 1", len(merged.Versions))
 	}
-	h.await("the vector is pruned", 2*pastAll, func() error {
+	h.await("the vector is pruned", 2*pastPurgeAge, func() error {
 		h.overwrite(0, 1)
 		h.wantValues("hot")
 		if n := actors(); n > 8 {
@@ -149,7 +149,7 @@ func restartsWhileNodeIsDown(h hotKey) {
 
 // setReadsAtQuorum: at R = 1, set still replaces a version that its coordinator has missed.
 func setReadsAtQuorum(h hotKey) {
-	if !h.orphan(h.k, causal.Write{Value: []byte("missed")}, 1, 2) {
+	if !h.storeOrphanWrite(h.k, causal.Write{Value: []byte("missed")}, 1, 2) {
 		h.Fatal("the owners rejected the write")
 	}
 	set := h.request("set")

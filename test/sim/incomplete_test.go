@@ -48,7 +48,7 @@ func TestIncompleteArchives(t *testing.T) {
 				outcomes := map[string]int{}
 				for i := 0; i < cases && !t.Failed(); i++ {
 					d.rng = rand.New(rand.NewPCG(uint64(seed), uint64(i)))
-					d.story = []string{fmt.Sprint("case ", i)}
+					d.caseLog = []string{fmt.Sprint("case ", i)}
 					outcomes[d.oneCase()]++
 					d.repair()
 				}
@@ -65,7 +65,7 @@ func TestIncompleteArchives(t *testing.T) {
 
 // damager is a one-node cluster that restores from a damaged copy of a recording.
 type damager struct {
-	*rounds
+	*scriptedCluster
 	rec      recording
 	cluster  string
 	original map[string][]byte
@@ -73,8 +73,8 @@ type damager struct {
 	latest   time.Time // in the intact archive
 	restores int
 
-	rng   *rand.Rand
-	story []string
+	rng     *rand.Rand
+	caseLog []string
 	// corrupted is set if an object was modified, and replaceable if that was a full backup or pack.
 	corrupted, replaceable bool
 }
@@ -82,7 +82,7 @@ type damager struct {
 func newDamager(t *testing.T, rec recording) *damager {
 	time.Sleep(time.Until(rec.to) + time.Minute)
 	d := &damager{rec: rec, original: map[string][]byte{}}
-	d.rounds = newRoundsOf(t, 1, 0, nil, func(c *cluster) { c.archive = rec.place })
+	d.scriptedCluster = newScriptedClusterOfSize(t, 1, 0, nil, func(c *cluster) { c.archive = rec.place })
 	for _, name := range rec.place.Names() {
 		if folder, _, ok := strings.Cut(name, "/"); ok {
 			d.cluster, d.names = folder, append(d.names, name)
@@ -101,7 +101,7 @@ func (d *damager) repair() {
 
 func (d *damager) errorf(format string, args ...any) {
 	d.Helper()
-	d.Errorf("%s: %s", strings.Join(d.story, ", "), fmt.Sprintf(format, args...))
+	d.Errorf("%s: %s", strings.Join(d.caseLog, ", "), fmt.Sprintf(format, args...))
 }
 
 func (d *damager) verify() *maintenance.Report {
@@ -144,7 +144,7 @@ func (d *damager) checkBoundaries() {
 		for at := d.rec.from.Truncate(time.Second); !at.After(d.latest); at = at.Add(time.Second) {
 			near := func(event time.Time) bool { return at.Sub(event).Abs() <= 2*time.Second }
 			if near(b.created) || near(b.opened) || near(b.dropped) {
-				d.story = []string{"intact"}
+				d.caseLog = []string{"intact"}
 				d.restore(b.name, at, false, false, func() {})
 			}
 			if near(b.dropped) {
@@ -172,7 +172,7 @@ func (d *damager) checkFallbackAcrossDrop() {
 	warned := false
 	for s := -4; s <= 5; s++ {
 		end := earlier.dropped.Add(time.Duration(s) * time.Second)
-		d.story = []string{fmt.Sprint("end one log at ", end)}
+		d.caseLog = []string{fmt.Sprint("end one log at ", end)}
 		for _, name := range d.matching(path.Dir(path.Dir(newest))) {
 			if endOf(name).After(end) {
 				d.rec.place.Change(name, func([]byte) []byte { return nil })
@@ -275,7 +275,7 @@ func (d *damager) choose() (what string, names []string) {
 // damage removes, truncates or modifies some parts of the archive.
 func (d *damager) damage() {
 	if d.rng.IntN(4) == 0 { // as prune does
-		d.story = append(d.story, "remove the originals of packs")
+		d.caseLog = append(d.caseLog, "remove the originals of packs")
 		var names []archive.Name
 		for _, text := range d.matching("/log/") {
 			n, _ := archive.ParseName(strings.TrimPrefix(text, d.cluster+"/"))
@@ -290,7 +290,7 @@ func (d *damager) damage() {
 	for range pick(d.rng, 1, 1, 1, 2, 3) {
 		what, names := d.choose()
 		how := pick(d.rng, "remove", "remove", "remove", "truncate", "modify")
-		d.story = append(d.story, how+" "+what)
+		d.caseLog = append(d.caseLog, how+" "+what)
 		for _, name := range names {
 			d.rec.place.Change(name, func(b []byte) []byte {
 				if how == "remove" || len(b) == 0 {
@@ -324,7 +324,7 @@ func (d *damager) restore(bucket string, at time.Time, latest, afterPlanning boo
 	if !latest {
 		req.AtMs = at.UnixMilli()
 	}
-	d.story = append(d.story, fmt.Sprintf("restore %s at %v (latest: %t, damage after planning: %t)", req.Bucket, at, latest, afterPlanning))
+	d.caseLog = append(d.caseLog, fmt.Sprintf("restore %s at %v (latest: %t, damage after planning: %t)", req.Bucket, at, latest, afterPlanning))
 	if !afterPlanning {
 		damage()
 	}

@@ -17,12 +17,12 @@ import (
 )
 
 // indexedCluster has three nodes and a built index "n" on the default bucket.
-type indexedCluster struct{ *promises }
+type indexedCluster struct{ *rebalanceScenario }
 
 func withIndexedCluster(t *testing.T, configure func(*cluster), test func(indexedCluster)) {
 	synctest.Test(t, func(t *testing.T) {
-		w := new(watcher)
-		c := indexedCluster{&promises{rounds: newRoundsOf(t, 3, 0, w.pass, configure), watcher: w}}
+		w := new(switchableTap)
+		c := indexedCluster{&rebalanceScenario{scriptedCluster: newScriptedClusterOfSize(t, 3, 0, w.dispatch, configure), switchableTap: w}}
 		_, err := c.via(0).Create(t.Context(), "n", indexcheck.WholeValue)
 		c.must(errors.Join(err, c.via(0).Wait(t.Context(), "n", nil)))
 		test(c)
@@ -30,7 +30,7 @@ func withIndexedCluster(t *testing.T, configure func(*cluster), test func(indexe
 }
 
 func (c indexedCluster) via(node int) client.Indexes {
-	return client.Through(c.rounds.c.members[node].conn).Indexes("default")
+	return client.Through(c.scriptedCluster.c.members[node].conn).Indexes("default")
 }
 
 // load stores n items on every node. Their keys start with prefix.
@@ -47,10 +47,10 @@ func (c indexedCluster) load(prefix string, n int, value string, ttl time.Durati
 }
 
 func TestIndexQuerySkipsExpiredItemsInOneCall(t *testing.T) {
-	withIndexedCluster(t, slowWrites, func(c indexedCluster) {
+	withIndexedCluster(t, longRequestTimeout, func(c indexedCluster) {
 		var fetches, reads atomic.Int64
-		c.lose(func(m message) bool {
-			if asked(0, 1, "ReadIndex")(m) {
+		c.dropRequests(func(m message) bool {
+			if matchRequests(0, 1, "ReadIndex")(m) {
 				fetches.Add(1)
 			} else if !m.isReply && m.from == 0 && strings.HasPrefix(m.kind, "Read") {
 				reads.Add(1)
@@ -72,8 +72,8 @@ func TestIndexQuerySkipsExpiredItemsInOneCall(t *testing.T) {
 }
 
 func TestIndexReadinessWaitsForLiveNodes(t *testing.T) {
-	withIndexedCluster(t, slowWrites, func(c indexedCluster) {
-		c.lose(func(m message) bool {
+	withIndexedCluster(t, longRequestTimeout, func(c indexedCluster) {
+		c.dropRequests(func(m message) bool {
 			if m.to == 2 && m.request.GetIndexProgress() != nil {
 				time.Sleep(2 * time.Second)
 			}
@@ -83,9 +83,9 @@ func TestIndexReadinessWaitsForLiveNodes(t *testing.T) {
 		if err != nil || got[0].Ready || !slices.Equal(got[0].Building, []string{nodeName(2)}) {
 			c.Errorf("with a slow node: got %+v, %v", got, err)
 		}
-		c.lose()
+		c.dropRequests()
 		time.Sleep(2 * time.Second)
-		c.rounds.c.crash(2, 100)
+		c.scriptedCluster.c.crash(2, 100)
 		time.Sleep(30 * time.Second)
 		if got, err := c.via(0).List(c.Context()); err != nil || !got[0].Ready {
 			c.Errorf("with a dead node: got %+v, %v", got, err)
@@ -94,14 +94,14 @@ func TestIndexReadinessWaitsForLiveNodes(t *testing.T) {
 }
 
 func TestIndexQueryAfterMissedDrop(t *testing.T) {
-	withIndexedCluster(t, slowWrites, func(c indexedCluster) {
+	withIndexedCluster(t, longRequestTimeout, func(c indexedCluster) {
 		for _, want := range []error{nil, client.ErrUnknownIndex} {
 			var queried atomic.Bool
-			c.lose(func(m message) bool {
-				if asked(0, -1, "ReadIndex")(m) {
+			c.dropRequests(func(m message) bool {
+				if matchRequests(0, -1, "ReadIndex")(m) {
 					queried.Store(true)
 				}
-				return !queried.Load() && noNews(0)(m)
+				return !queried.Load() && epochUpdatesFor(0)(m)
 			})
 			c.must(c.via(1).Drop(c.Context(), "n"))
 			if want == nil {

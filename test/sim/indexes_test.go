@@ -19,12 +19,12 @@ import (
 // TestIndexQueryRules queries replicas that differ, while some of them cannot answer.
 func TestIndexQueryRules(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		w, ctx := new(watcher), t.Context()
-		p := &promises{rounds: newRounds(t, 1, w.pass, slowWrites), watcher: w, next: 4}
-		newInjector(p.rounds.c, p.plan, p.rounds.c.trace, p.holds).activate(p.next)
+		w, ctx := new(switchableTap), t.Context()
+		p := &rebalanceScenario{scriptedCluster: newScriptedCluster(t, 1, w.dispatch, longRequestTimeout), switchableTap: w, next: 4}
+		newInjector(p.scriptedCluster.c, p.plan, p.scriptedCluster.c.trace, p.itemPlacement).activate(p.next)
 		owners := p.owners(p.key("item"))
 		p.old, p.b, p.c, p.other = owners[0], owners[1], owners[2], others(4, owners)[0]
-		x := client.Through(p.rounds.c.members[p.other].conn).Indexes("default")
+		x := client.Through(p.scriptedCluster.c.members[p.other].conn).Indexes("default")
 		_, err := x.Create(ctx, "n", indexcheck.WholeValue)
 		p.must(errors.Join(err, x.Wait(ctx, "n", nil)))
 		write := func(name, value string, ttl time.Duration, nodes ...int) {
@@ -37,7 +37,7 @@ func TestIndexQueryRules(t *testing.T) {
 			}
 			time.Sleep(10 * time.Millisecond)
 		}
-		p.lose(asked(-1, p.c, "ReadIndex"))
+		p.dropRequests(matchRequests(-1, p.c, "ReadIndex"))
 		for i := range 8 { // expired items fill each node's first page
 			write(fmt.Sprint("low", i), "1", time.Millisecond, owners...)
 			write(fmt.Sprint("high", i), "9", time.Millisecond, p.other)
@@ -52,9 +52,9 @@ func TestIndexQueryRules(t *testing.T) {
 				t.Errorf("query with one owner %s: %v", where, err)
 			}
 		}
-		p.lose(asked(-1, p.c, "ReadIndex"), asked(-1, p.old, "ReadIndex"))
+		p.dropRequests(matchRequests(-1, p.c, "ReadIndex"), matchRequests(-1, p.old, "ReadIndex"))
 		wantNoQuorum("of a partition")
-		p.replace(asked(-1, -1, "PullRange"), asked(-1, p.c, "ReadIndex"), asked(-1, p.next, "ReadIndex"))
+		p.replace(matchRequests(-1, -1, "PullRange"), matchRequests(-1, p.c, "ReadIndex"), matchRequests(-1, p.next, "ReadIndex"))
 		wantNoQuorum("in the next layout")
 	})
 }
@@ -62,7 +62,7 @@ func TestIndexQueryRules(t *testing.T) {
 // TestIndexEntryRules checks one store's entries around a build, a repair, a crash and a lock.
 func TestIndexEntryRules(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		ctx, fs, id, must := t.Context(), vfs.NewCrashableMem(), storage.IndexID{Bucket: 1}, (&rounds{T: t}).must
+		ctx, fs, id, must := t.Context(), vfs.NewCrashableMem(), storage.IndexID{Bucket: 1}, (&scriptedCluster{T: t}).must
 		open := func(fs vfs.FS) *storage.Store {
 			s, err := storage.Open(storage.Options{Dir: "/data", FS: fs, CacheBytes: 1 << 20, MemTableBytes: 1 << 20})
 			must(err)

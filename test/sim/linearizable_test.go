@@ -14,28 +14,28 @@ import (
 	"github.com/starling-db/starling/test/history"
 )
 
-// oneLine is a test cluster with one linearizable item, owned by nodes a, b and c. Each owner
+// paxosCluster is a test cluster with one linearizable item, owned by nodes a, b and c. Each owner
 // starts with the value "zero".
-type oneLine struct {
-	*rounds
-	*watcher
+type paxosCluster struct {
+	*scriptedCluster
+	*switchableTap
 	k       storage.Key
 	a, b, c int
 }
 
-// TestOwnersKeepToOneLine runs scripted scenarios for Paxos rules that random faults rarely
+// TestPaxosRules runs scripted scenarios for Paxos rules that random faults rarely
 // exercise.
-func TestOwnersKeepToOneLine(t *testing.T) {
-	for name, story := range map[string]func(*oneLine){
-		"RepairIsNoVote": repairIsNoVote, "OldDiskHasNoVote": oldDiskHasNoVote, "RetryOvertakes": retryOvertakes,
+func TestPaxosRules(t *testing.T) {
+	for name, story := range map[string]func(*paxosCluster){
+		"RepairIsNoVote": repairDoesNotCountAsAccept, "OldDiskHasNoVote": rolledBackOwnerIsExcluded, "RetryOvertakes": retryOvertakes,
 	} {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
-				w := new(watcher)
-				l := &oneLine{rounds: newRounds(t, 0, w.pass, func(*cluster) {}), watcher: w}
-				l.bucket = makeLineBucket(l, l.rounds.c)
+				w := new(switchableTap)
+				l := &paxosCluster{scriptedCluster: newScriptedCluster(t, 0, w.dispatch, func(*cluster) {}), switchableTap: w}
+				l.bucket = createLinearizableBucket(l, l.scriptedCluster.c)
 				var err error
-				l.holds, err = loadPlacement(l.rounds.c, []Bucket{{Name: linearBucket, Policy: history.Linear, N: 3}}, map[string]uint64{linearBucket: l.bucket})
+				l.itemPlacement, err = loadPlacement(l.scriptedCluster.c, []Bucket{{Name: linearBucket, Policy: history.Linear, N: 3}}, map[string]uint64{linearBucket: l.bucket})
 				l.must(err)
 				l.k = l.key("item")
 				at := l.owners(l.k)
@@ -55,8 +55,8 @@ func TestOwnersKeepToOneLine(t *testing.T) {
 	}
 }
 
-// makeLineBucket creates a linearizable bucket and returns its ID.
-func makeLineBucket(t interface{ must(error) }, c *cluster) uint64 {
+// createLinearizableBucket creates a linearizable bucket and returns its ID.
+func createLinearizableBucket(t interface{ must(error) }, c *cluster) uint64 {
 	ctx, cancel := context.WithTimeout(context.Background(), startTimeout)
 	defer cancel()
 	made, err := c.admin(0).CreateBucket(ctx, &pb.CreateBucketRequest{
@@ -67,37 +67,37 @@ func makeLineBucket(t interface{ must(error) }, c *cluster) uint64 {
 	return made.GetBucket().GetId()
 }
 
-var errJudged = errors.New("another value is there")
+var errConditionFailed = errors.New("another value is there")
 
 // change writes value through node by. A nonempty is makes it a compare-and-set on that value.
-func (l *oneLine) change(by int, is, value string) error {
+func (l *paxosCluster) change(by int, is, value string) error {
 	ctx, cancel := context.WithTimeout(context.Background(), time.Second)
 	defer cancel()
 	m := &pb.ChangeRequest{Bucket: linearBucket, Key: &pb.ItemKey{PartitionKey: l.k.Partition}, Action: &pb.ChangeRequest_Put{Put: []byte(value)}}
 	if is != "" {
 		m.Condition = &pb.Condition{Is: &pb.Condition_Value{Value: []byte(is)}}
 	}
-	got, err := l.rounds.c.kv(by).Change(ctx, m)
+	got, err := l.scriptedCluster.c.kv(by).Change(ctx, m)
 	if err == nil && got.GetRefused() != 0 {
-		err = errJudged
+		err = errConditionFailed
 	}
-	l.rounds.c.trace.add(clients, "change of %q to %q through %s: %v", is, value, nodeName(by), err)
+	l.scriptedCluster.c.trace.add(clients, "change of %q to %q through %s: %v", is, value, nodeName(by), err)
 	return err
 }
 
-func (l *oneLine) read(by int) (string, error) {
+func (l *paxosCluster) read(by int) (string, error) {
 	ctx, cancel := context.WithTimeout(context.Background(), time.Second)
 	defer cancel()
-	got, err := l.rounds.c.kv(by).Get(ctx, &pb.GetRequest{Bucket: linearBucket, Key: &pb.ItemKey{PartitionKey: l.k.Partition}})
+	got, err := l.scriptedCluster.c.kv(by).Get(ctx, &pb.GetRequest{Bucket: linearBucket, Key: &pb.ItemKey{PartitionKey: l.k.Partition}})
 	if err != nil || len(got.GetVersions()) == 0 {
 		return "", err
 	}
 	return string(got.GetVersions()[0].GetValue()), nil
 }
 
-// lose makes the matching requests fail. It also blocks anti-entropy and hinted handoff, which
+// dropRequests makes the matching requests fail. It also blocks anti-entropy and hinted handoff, which
 // would repair the item in the background.
-func (l *oneLine) lose(lost ...func(message) bool) {
+func (l *paxosCluster) dropRequests(lost ...func(message) bool) {
 	mends := func(m message) bool {
 		return !m.isReply && slices.Contains([]string{"CompareItems", "Handoff"}, m.kind)
 	}
@@ -109,17 +109,17 @@ func (l *oneLine) lose(lost ...func(message) bool) {
 	})
 }
 
-// repairIsNoVote uses repair to deliver an older, uncommitted proposal to an owner that has
+// repairDoesNotCountAsAccept uses repair to deliver an older, uncommitted proposal to an owner that has
 // promised a higher ballot. A concurrent read must not treat that value as committed, because the
 // proposer with the higher ballot overwrites it without having seen it.
-func repairIsNoVote(l *oneLine) {
-	l.lose(asked(l.a, -1, "Vote"))
+func repairDoesNotCountAsAccept(l *paxosCluster) {
+	l.dropRequests(matchRequests(l.a, -1, "Vote"))
 	if l.change(l.a, "", "unfinished") == nil {
 		l.Fatal("one owner alone has decided")
 	}
 	sent, release := make(chan struct{}), make(chan struct{})
-	l.lose(asked(l.c, l.a), asked(l.a, l.c), func(m message) bool {
-		if asked(l.c, l.b, "Vote")(m) && m.request.GetVote().GetKind() == pb.VoteKind_VOTE_KIND_ACCEPT {
+	l.dropRequests(matchRequests(l.c, l.a), matchRequests(l.a, l.c), func(m message) bool {
+		if matchRequests(l.c, l.b, "Vote")(m) && m.request.GetVote().GetKind() == pb.VoteKind_VOTE_KIND_ACCEPT {
 			select {
 			case sent <- struct{}{}:
 				<-release
@@ -141,23 +141,23 @@ func repairIsNoVote(l *oneLine) {
 	}
 }
 
-// oldDiskHasNoVote rolls back the disk of one of the two owners that accepted a write, and
+// rolledBackOwnerIsExcluded rolls back the disk of one of the two owners that accepted a write, and
 // partitions the other. The rolled-back owner must not count toward a quorum.
-func oldDiskHasNoVote(l *oneLine) {
-	image := l.rounds.c.members[l.a].disk.image(100)
-	l.lose(asked(l.a, l.c, "Vote"))
+func rolledBackOwnerIsExcluded(l *paxosCluster) {
+	image := l.scriptedCluster.c.members[l.a].disk.image(100)
+	l.dropRequests(matchRequests(l.a, l.c, "Vote"))
 	l.must(l.change(l.a, "zero", "acknowledged"))
 	time.Sleep(200 * time.Millisecond) // let peers record the owner's latest timestamp
-	l.rounds.c.crash(l.a, 0)
-	l.rounds.c.members[l.a].disk.replace(image)
-	l.must(l.rounds.c.start(l.a))
+	l.scriptedCluster.c.crash(l.a, 0)
+	l.scriptedCluster.c.members[l.a].disk.replace(image)
+	l.must(l.scriptedCluster.c.start(l.a))
 	l.await("the owner knows that its disk is old", time.Minute, func() error {
 		if !l.store(l.a).WatermarksFor(3, l.k.Token).Rebuilding {
 			return errors.New("it does not")
 		}
 		return nil
 	})
-	l.lose(asked(l.b, -1), asked(-1, l.b))
+	l.dropRequests(matchRequests(l.b, -1), matchRequests(-1, l.b))
 	for range 5 {
 		if l.change(l.c, "zero", "forgetful") == nil {
 			l.Error("a change was acknowledged, and is forgotten")
@@ -169,17 +169,17 @@ func oldDiskHasNoVote(l *oneLine) {
 
 // retryOvertakes: the proposal of an add is lost. Another add and a retry of the first take effect
 // through another node, and then the first attempt finds its request id applied.
-func retryOvertakes(l *oneLine) {
+func retryOvertakes(l *paxosCluster) {
 	l.must(l.change(l.a, "", "0"))
 	id, err := causal.NewRequestID(time.Now().UnixMilli(), newSeededReader(l.plan.rng("ids")))
 	l.must(err)
 	add := func(by int, n int64, id []byte, again bool) (*pb.ChangeResponse, error) {
-		return l.rounds.c.kv(by).Change(context.Background(), &pb.ChangeRequest{
+		return l.scriptedCluster.c.kv(by).Change(context.Background(), &pb.ChangeRequest{
 			Bucket: linearBucket, Key: itemKey(l.k), Action: &pb.ChangeRequest_Add{Add: n}, RequestId: id, Again: again,
 		})
 	}
 	// The other owners decide without a, which would show them its proposal.
-	l.lose(asked(l.a, -1, "Vote"), asked(-1, l.a, "Vote"))
+	l.dropRequests(matchRequests(l.a, -1, "Vote"), matchRequests(-1, l.a, "Vote"))
 	var first *pb.ChangeResponse
 	done := make(chan error, 1)
 	go func() {
@@ -192,7 +192,7 @@ func retryOvertakes(l *oneLine) {
 	l.must(err)
 	retry, err := add(l.b, 1, id[:], true)
 	l.must(err)
-	l.lose()
+	l.dropRequests()
 	l.must(<-done)
 	if first.GetNumber() != 11 || retry.GetNumber() != 11 {
 		l.Errorf("the attempts of one add report %d and %d, want 11", first.GetNumber(), retry.GetNumber())

@@ -11,17 +11,17 @@ import (
 	"github.com/starling-db/starling/test/history"
 )
 
-// TestTiesGoOneWay gives two owners different writes with equal timestamps in a last-write-wins
+// TestLWWTiesConverge gives two owners different writes with equal timestamps in a last-write-wins
 // bucket. All owners must converge on the same write.
-func TestTiesGoOneWay(t *testing.T) {
+func TestLWWTiesConverge(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		r := newRounds(t, 0, nil, func(*cluster) {})
+		r := newScriptedCluster(t, 0, nil, func(*cluster) {})
 		made, err := r.c.admin(0).CreateBucket(context.Background(), &pb.CreateBucketRequest{
 			Bucket: &pb.Bucket{Name: "last", N: 3, Conflict: pb.ConflictPolicy_CONFLICT_POLICY_LWW},
 		})
 		r.must(err)
 		r.bucket = made.GetBucket().GetId()
-		r.holds, err = loadPlacement(r.c, []Bucket{{Name: "last", Policy: history.LWW, N: 3}}, map[string]uint64{"last": r.bucket})
+		r.itemPlacement, err = loadPlacement(r.c, []Bucket{{Name: "last", Policy: history.LWW, N: 3}}, map[string]uint64{"last": r.bucket})
 		r.must(err)
 		k := r.key("tie")
 		r.keys = append(r.keys, k)

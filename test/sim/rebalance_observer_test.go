@@ -17,80 +17,80 @@ import (
 	"github.com/starling-db/starling/storage"
 )
 
-// mover observes the peer messages and WAL writes of a test cluster during a rebalance.
-type mover struct {
-	*rounds
-	killer
+// rebalanceObserver observes the peer messages and WAL writes of a test cluster during a rebalance.
+type rebalanceObserver struct {
+	*scriptedCluster
+	crashInjector
 	in     *injector
 	o      *operator
-	copies *copies
+	copies *replicaTracker
 
-	looking sync.Mutex
-	docs    map[int]*pb.ClusterDocument // cluster metadata on each node's disk
-	garble  func(message) bool          // selects requests to fail; may be nil
+	observerMu sync.Mutex
+	docs       map[int]*pb.ClusterDocument // cluster metadata on each node's disk
+	garble     func(message) bool          // selects requests to fail; may be nil
 }
 
 // leaver is the member that topology changes target; it has no other role. The second constant is
 // the index of the spare node.
-const leaver, comer = 3, 4
+const leaver, joiner = 3, 4
 
-// newMover starts a cluster that crashes nodes at the given steps. Anti-entropy is disabled unless
+// newRebalanceObserver starts a cluster that crashes nodes at the given steps. Anti-entropy is disabled unless
 // compared is set, because a rebalance must be correct without it.
-func newMover(t *testing.T, compared bool, at ...step) *mover {
-	m := &mover{killer: killer{todo: at, count: map[step]int{}}, copies: newCopies(), docs: map[int]*pb.ClusterDocument{}}
-	m.killer.ended = m.lookAtDisk
-	m.rounds = newRounds(t, 1, m.see, func(c *cluster) {
-		m.killer.c = c
+func newRebalanceObserver(t *testing.T, compared bool, at ...step) *rebalanceObserver {
+	m := &rebalanceObserver{crashInjector: crashInjector{todo: at, count: map[step]int{}}, copies: newReplicaTracker(), docs: map[int]*pb.ClusterDocument{}}
+	m.crashInjector.onCrash = m.reloadFromDisk
+	m.scriptedCluster = newScriptedCluster(t, 1, m.onMessage, func(c *cluster) {
+		m.crashInjector.c = c
 		for i, one := range c.members {
-			one.disk.onWALEntries = func(entries []walEntry, synced bool) { m.logged(i, entries, synced) }
+			one.disk.onWALEntries = func(entries []walEntry, synced bool) { m.observeWAL(i, entries, synced) }
 			if !compared {
 				one.cfg.RepairInterval = 0
 			}
 		}
 	})
-	m.in = newInjector(m.rounds.c, m.plan, m.rounds.c.trace, m.holds)
+	m.in = newInjector(m.scriptedCluster.c, m.plan, m.scriptedCluster.c.trace, m.itemPlacement)
 	m.o = newOperator(m.in)
 	return m
 }
 
 // Rebalance steps that are disk writes rather than messages.
 const (
-	staged   = "staged"    // an operator's change is staged
-	promised = "promised"  // a Paxos acceptor promises a ballot for the next epoch
-	accepted = "accepted"  // an epoch is accepted, but not necessarily committed
-	begun    = "begun"     // the committed epoch that starts the rebalance
-	pulled   = "pulled"    // items streamed from other nodes
-	sourced  = "sourced"   // streaming progress for one source
-	complete = "complete"  // a range is fully streamed
-	ended    = "ended"     // the committed epoch that ends the rebalance
-	dropped  = "dropped"   // items that the node no longer owns are deleted
-	handedOn = "handed on" // a delivered hint is deleted
-	gone     = "gone"      // the departed node has nothing left to hand off
+	staged         = "staged"    // an operator's change is staged
+	promised       = "promised"  // a Paxos acceptor promises a ballot for the next epoch
+	accepted       = "accepted"  // an epoch is accepted, but not necessarily committed
+	rebalanceBegun = "begun"     // the committed epoch that starts the rebalance
+	itemsStreamed  = "pulled"    // items streamed from other nodes
+	sourceProgress = "sourced"   // streaming progress for one source
+	complete       = "complete"  // a range is fully streamed
+	rebalanceEnded = "ended"     // the committed epoch that ends the rebalance
+	dropped        = "dropped"   // items that the node no longer owns are deleted
+	hintDelivered  = "handed on" // a delivered hint is deleted
+	gone           = "gone"      // the departed node has nothing left to hand off
 )
 
 // dropping is the step kind of a ReadMoves at a stable epoch, which a node sends before deleting
 // ranges it no longer owns. During a rebalance, the same request checks whether it can commit.
 const dropping = "ReadMoves to drop"
 
-// ofMoves lists the message kinds of the rebalance protocol.
-var ofMoves = []string{"PREPARE", "ACCEPT", "PushState", "PullState", "PullRange", "ReadMoves", dropping}
+// rebalanceMessages lists the message kinds of the rebalance protocol.
+var rebalanceMessages = []string{"PREPARE", "ACCEPT", "PushState", "PullState", "PullRange", "ReadMoves", dropping}
 
-// see is the cluster's tap. It makes each rebalance request and reply a crash point for its sender,
+// onMessage is the cluster's tap. It makes each rebalance request and reply a crash point for its sender,
 // just before the message is sent.
-func (m *mover) see(msg message) tapAction {
-	m.looking.Lock()
+func (m *rebalanceObserver) onMessage(msg message) tapAction {
+	m.observerMu.Lock()
 	garble, epoch := m.garble, epochOf(m.docs[int(msg.from)])
-	m.looking.Unlock()
+	m.observerMu.Unlock()
 	kind := msg.kind
 	if kind == "ReadMoves" && epoch%2 == 0 { // even epochs are stable; odd ones are rebalances
 		kind = dropping
 	}
-	if slices.Contains(ofMoves, kind) {
-		who := asks
+	if slices.Contains(rebalanceMessages, kind) {
+		who := requester
 		if msg.isReply {
-			who = answers
+			who = responder
 		}
-		m.pass(step{kind: kind, victim: who}, int(msg.from))
+		m.recordStep(step{kind: kind, victim: who}, int(msg.from))
 	}
 	if garble != nil && garble(msg) {
 		return garbleRequest
@@ -98,20 +98,20 @@ func (m *mover) see(msg message) tapAction {
 	return deliver
 }
 
-// lose makes the matching requests fail from now on.
-func (m *mover) lose(which func(message) bool) {
-	m.looking.Lock()
-	defer m.looking.Unlock()
+// dropRequests makes the matching requests fail from now on.
+func (m *rebalanceObserver) dropRequests(which func(message) bool) {
+	m.observerMu.Lock()
+	defer m.observerMu.Unlock()
 	m.garble = which
 }
 
-// logged tracks a node's WAL entries, and reports them as crash points before they are synced.
-func (m *mover) logged(node int, entries []walEntry, synced bool) {
-	m.copies.note(node, entries, synced)
-	for _, kind := range m.meaning(node, entries, synced) {
+// observeWAL tracks a node's WAL entries, and reports them as crash points before they are synced.
+func (m *rebalanceObserver) observeWAL(node int, entries []walEntry, synced bool) {
+	m.copies.applyWAL(node, entries, synced)
+	for _, kind := range m.classifyEntries(node, entries, synced) {
 		if !synced {
-			m.pass(step{kind: kind, victim: lost}, node)
-			m.pass(step{kind: kind, victim: kept}, node)
+			m.recordStep(step{kind: kind, victim: unsyncedLost}, node)
+			m.recordStep(step{kind: kind, victim: unsyncedKept}, node)
 		}
 	}
 }
@@ -125,10 +125,10 @@ const (
 	sealSize                 = 5
 )
 
-// meaning returns the rebalance steps that a node's WAL entries represent.
-func (m *mover) meaning(node int, entries []walEntry, synced bool) (kinds []string) {
-	m.looking.Lock()
-	defer m.looking.Unlock()
+// classifyEntries returns the rebalance steps that a node's WAL entries represent.
+func (m *rebalanceObserver) classifyEntries(node int, entries []walEntry, synced bool) (kinds []string) {
+	m.observerMu.Lock()
+	defer m.observerMu.Unlock()
 	add := func(is bool, kind string) {
 		if is && !slices.Contains(kinds, kind) {
 			kinds = append(kinds, kind)
@@ -147,27 +147,27 @@ func (m *mover) meaning(node int, entries []walEntry, synced bool) (kinds []stri
 			}
 			id := hex.EncodeToString(m.idOf(node))
 			add(stagedIn(doc) > stagedIn(had), staged)
-			add(epochOf(doc) > epochOf(had) && epochOf(doc)%2 == 1, begun)
-			add(epochOf(doc) > epochOf(had) && epochOf(doc)%2 == 0, ended)
+			add(epochOf(doc) > epochOf(had) && epochOf(doc)%2 == 1, rebalanceBegun)
+			add(epochOf(doc) > epochOf(had) && epochOf(doc)%2 == 0, rebalanceEnded)
 			add(doc.GetDeparted()[id].GetGone() && !had.GetDeparted()[id].GetGone(), gone)
 			if synced {
 				m.docs[node] = doc
 			}
 		case key[0] == itemPrefix:
-			add(!w.deleted, pulled)
+			add(!w.deleted, itemsStreamed)
 			add(w.deleted, dropped)
 		case key[0] == hintPrefix:
-			add(w.deleted, handedOn)
+			add(w.deleted, hintDelivered)
 		case !w.deleted:
-			add(key[:2] == pulledPrefix, sourced)
+			add(key[:2] == pulledPrefix, sourceProgress)
 			add(key[:2] == completePrefix, complete)
 		}
 	}
 	return kinds
 }
 
-func (m *mover) idOf(node int) []byte {
-	one := m.killer.c.members[node]
+func (m *rebalanceObserver) idOf(node int) []byte {
+	one := m.crashInjector.c.members[node]
 	one.mu.Lock()
 	defer one.mu.Unlock()
 	return one.id[:]
@@ -189,31 +189,31 @@ func stagedIn(doc *pb.ClusterDocument) (n int) {
 	return n
 }
 
-// lookAtDisk reloads the tracked state from a crashed node's disk, because its last writes may or
+// reloadFromDisk reloads the tracked state from a crashed node's disk, because its last writes may or
 // may not have survived.
-func (m *mover) lookAtDisk(node int) {
-	one := m.killer.c.members[node]
+func (m *rebalanceObserver) reloadFromDisk(node int) {
+	one := m.crashInjector.c.members[node]
 	s, err := storage.Open(storage.Options{Dir: one.cfg.Dir, FS: one.disk.image(100), CacheBytes: 1 << 20, MemTableBytes: 1 << 20})
 	if err == nil {
-		err = errors.Join(m.copies.found(node, s, m.keys), m.readDocument(node, s), s.Close())
+		err = errors.Join(m.copies.loadFromStore(node, s, m.keys), m.readDocument(node, s), s.Close())
 	}
 	if err != nil {
 		m.Errorf("look at the disk of %s: %v", nodeName(node), err)
 	}
 }
 
-func (m *mover) readDocument(node int, s *storage.Store) error {
+func (m *rebalanceObserver) readDocument(node int, s *storage.Store) error {
 	raw, err := s.Meta(documentKey[1:])
 	doc := new(pb.ClusterDocument)
-	m.looking.Lock()
-	defer m.looking.Unlock()
+	m.observerMu.Lock()
+	defer m.observerMu.Unlock()
 	m.docs[node] = doc
 	return errors.Join(err, proto.Unmarshal(raw, doc))
 }
 
-// claim advances each owner's low watermarks to cover all writes so far, as a watermark round
+// advanceWatermarks advances each owner's low watermarks to cover all writes so far, as a watermark round
 // would. An owner must then retract a partition's watermark before deleting its data.
-func (m *mover) claim() {
+func (m *rebalanceObserver) advanceWatermarks() {
 	ctx := context.Background()
 	var through storage.Watermarks
 	for _, i := range m.all() {
@@ -224,7 +224,7 @@ func (m *mover) claim() {
 	for _, i := range m.all() {
 		var claims []storage.Watermarks
 		for p := range m.plan.Partitions {
-			if slices.Contains(m.holds.layout.Owners(p, 3), ring.NodeID(m.idOf(i))) {
+			if slices.Contains(m.itemPlacement.layout.Owners(p, 3), ring.NodeID(m.idOf(i))) {
 				claims = append(claims, storage.Watermarks{Group: 3, Partition: p, LowWatermark: through.LowWatermark})
 			}
 		}

@@ -16,105 +16,105 @@ import (
 	"github.com/starling-db/starling/test/long"
 )
 
-// reverted is a fully replicated three-node test cluster. One node is down while the other two
+// rollbackCluster is a fully replicated three-node test cluster. One node is down while the other two
 // accept writes. Both then lose power, and one restarts from an earlier disk snapshot.
-type reverted struct {
-	*rounds
+type rollbackCluster struct {
+	*scriptedCluster
 	turn  int
 	acked map[int]string // last acknowledged value of each item
 }
 
 const (
-	copied  = iota // the node whose disk is rolled back
-	witness        // the node that has the writes made after the snapshot
+	rolledBack = iota // the node whose disk is rolled back
+	witness           // the node that has the writes made after the snapshot
 	absent
 )
 
-// TestYoungCopyIsNoticed rolls a disk back to a very recent snapshot. The rollback is undetectable
+// TestRecentRollbackIsDetected rolls a disk back to a very recent snapshot. The rollback is undetectable
 // while the only node that saw later writes is down. Once that node restarts, its persisted state
 // must reveal the rollback, and the stale replicas must be excluded from quorums until rebuilt.
-func TestYoungCopyIsNoticed(t *testing.T) {
+func TestRecentRollbackIsDetected(t *testing.T) {
 	long.Test(t)
-	tell := func(name string, old bool, story func(r *reverted) *vfs.MemFS) {
+	tell := func(name string, old bool, story func(r *rollbackCluster) *vfs.MemFS) {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
-				r := &reverted{rounds: newRoundsOf(t, 3, 0, nil, func(*cluster) {}), acked: map[int]string{}}
+				r := &rollbackCluster{scriptedCluster: newScriptedClusterOfSize(t, 3, 0, nil, func(*cluster) {}), acked: map[int]string{}}
 				for i := range 30 {
 					r.put(fmt.Sprint("item-", i))
 				}
 				r.c.crash(absent, 0)
 				r.write(time.Second)
 				image := story(r)
-				r.c.crash(copied, 0)
+				r.c.crash(rolledBack, 0)
 				r.c.crash(witness, 0)
 				if image != nil {
-					r.c.members[copied].disk.replace(image)
+					r.c.members[rolledBack].disk.replace(image)
 				}
 				time.Sleep(time.Second)
-				r.back(old)
+				r.restartAndCheck(old)
 			})
 		})
 	}
 	for _, age := range []time.Duration{50 * time.Millisecond, 300 * time.Millisecond, time.Second, 2 * time.Second, 5 * time.Second} {
-		tell(age.String(), true, func(r *reverted) *vfs.MemFS {
-			image := r.c.members[copied].disk.image(100)
+		tell(age.String(), true, func(r *rollbackCluster) *vfs.MemFS {
+			image := r.c.members[rolledBack].disk.image(100)
 			r.write(age)
 			return image
 		})
 	}
-	tell("one write", true, func(r *reverted) *vfs.MemFS {
+	tell("one write", true, func(r *rollbackCluster) *vfs.MemFS {
 		time.Sleep(time.Second)
-		image := r.c.members[copied].disk.image(100)
-		r.one(copied)
+		image := r.c.members[rolledBack].disk.image(100)
+		r.writeOne(rolledBack)
 		time.Sleep(200 * time.Millisecond)
 		return image
 	})
-	tell("no write", false, func(r *reverted) *vfs.MemFS {
+	tell("no write", false, func(r *rollbackCluster) *vfs.MemFS {
 		time.Sleep(time.Second)
-		image := r.c.members[copied].disk.image(0)
+		image := r.c.members[rolledBack].disk.image(0)
 		time.Sleep(10 * time.Second)
 		return image
 	})
-	tell("no copy", false, func(r *reverted) *vfs.MemFS {
+	tell("no copy", false, func(r *rollbackCluster) *vfs.MemFS {
 		for range 5 {
-			r.c.crash(copied, 0)
+			r.c.crash(rolledBack, 0)
 			r.c.crash(witness, 0)
-			r.must(r.c.start(copied))
+			r.must(r.c.start(rolledBack))
 			r.must(r.c.start(witness))
-			r.must(r.c.awaitReady(healTimeout, []int{copied, witness}))
+			r.must(r.c.awaitReady(healTimeout, []int{rolledBack, witness}))
 			r.write(300 * time.Millisecond)
 		}
 		return nil
 	})
 }
 
-// back restarts the nodes, the witness last. A rollback must be detected only after the witness
+// restartAndCheck restarts the nodes, the witness last. A rollback must be detected only after the witness
 // returns, and if and only if old is set.
-func (r *reverted) back(old bool) {
+func (r *rollbackCluster) restartAndCheck(old bool) {
 	r.Helper()
 	r.must(r.c.start(absent))
-	r.must(r.c.start(copied))
-	r.must(r.c.awaitReady(healTimeout, []int{copied, absent}))
+	r.must(r.c.start(rolledBack))
+	r.must(r.c.awaitReady(healTimeout, []int{rolledBack, absent}))
 	// New writes on the rolled-back node must not mask the missing ones, even after another crash.
 	before := r.acked
 	r.acked = map[int]string{}
-	r.writeBy(time.Second, copied, absent)
-	r.c.crash(copied, 0)
-	r.must(r.c.start(copied))
-	r.must(r.c.awaitReady(healTimeout, []int{copied, absent}))
-	if r.noticed() {
+	r.writeBy(time.Second, rolledBack, absent)
+	r.c.crash(rolledBack, 0)
+	r.must(r.c.start(rolledBack))
+	r.must(r.c.awaitReady(healTimeout, []int{rolledBack, absent}))
+	if r.rollbackDetected() {
 		r.Error("the copy is said to be old while nobody can know")
 	}
 	r.must(r.c.start(witness))
 	r.must(r.c.awaitReady(healTimeout, r.all()))
-	if r.noticed() != old {
-		r.Errorf("the copy is said to be old: %v, want %v", r.noticed(), old)
+	if r.rollbackDetected() != old {
+		r.Errorf("the copy is said to be old: %v, want %v", r.rollbackDetected(), old)
 	}
 	for _, acked := range []map[int]string{before, r.acked} {
-		r.await("all owners have all writes", twoRounds, func() error { return r.lacks(acked) })
+		r.await("all owners have all writes", twoRounds, func() error { return r.checkAcked(acked) })
 	}
 	r.await("copies are rebuilt", twoRounds, func() error {
-		for _, c := range r.store(copied).WatermarkStore().All() {
+		for _, c := range r.store(rolledBack).WatermarkStore().All() {
 			if c.Rebuilding {
 				return fmt.Errorf("%+v", c)
 			}
@@ -123,21 +123,21 @@ func (r *reverted) back(old bool) {
 	})
 }
 
-func (r *reverted) noticed() bool {
+func (r *rollbackCluster) rollbackDetected() bool {
 	return strings.Contains(r.c.trace.String(), rollbackLogMessage)
 }
 
 // write writes for duration d, alternating between the two running nodes.
-func (r *reverted) write(d time.Duration) { r.writeBy(d, copied, witness) }
+func (r *rollbackCluster) write(d time.Duration) { r.writeBy(d, rolledBack, witness) }
 
-func (r *reverted) writeBy(d time.Duration, by ...int) {
+func (r *rollbackCluster) writeBy(d time.Duration, by ...int) {
 	for over := time.Now().Add(d); time.Now().Before(over); time.Sleep(5 * time.Millisecond) {
-		r.one(by[r.turn%len(by)])
+		r.writeOne(by[r.turn%len(by)])
 	}
 }
 
-// one writes a new sibling of the next item at W=2, through node by.
-func (r *reverted) one(by int) {
+// writeOne writes a new sibling of the next item at W=2, through node by.
+func (r *rollbackCluster) writeOne(by int) {
 	r.turn++
 	i, value := r.turn%len(r.keys), fmt.Sprint("value ", r.turn)
 	ctx, cancel := context.WithTimeout(context.Background(), time.Second)
@@ -151,8 +151,8 @@ func (r *reverted) one(by int) {
 	}
 }
 
-// lacks returns an error if any owner is missing an acknowledged write.
-func (r *reverted) lacks(acked map[int]string) error {
+// checkAcked returns an error if any owner is missing an acknowledged write.
+func (r *rollbackCluster) checkAcked(acked map[int]string) error {
 	for i, want := range acked {
 		for _, at := range r.owners(r.keys[i]) {
 			if !slices.ContainsFunc(r.state(at, r.keys[i]).Versions, func(v causal.Version) bool { return string(v.Value) == want }) {
@@ -163,30 +163,30 @@ func (r *reverted) lacks(acked map[int]string) error {
 	return nil
 }
 
-// TestYoungCopiesAmongFaults rolls one node's disk back to a recent snapshot amid other faults.
+// TestRecentRollbackUnderFaults rolls one node's disk back to a recent snapshot amid other faults.
 // Every write that two replicas acknowledged must survive.
-func TestYoungCopiesAmongFaults(t *testing.T) {
+func TestRecentRollbackUnderFaults(t *testing.T) {
 	long.Test(t)
 	runSeeds(t, min(*seeds, 20), func(p *Plan) bool { return len(p.Moves) == 0 }, (*Plan).AddRecentRollback)
 }
 
-// TestRebuiltBesideDamage rolls back one owner's disk while another owner has corrupt items. The
+// TestRebuildWithCorruptPeer rolls back one owner's disk while another owner has corrupt items. The
 // two repairs must not block each other, although the first owner needs a full anti-entropy
 // exchange with the second, and the second needs the state of every other owner.
-func TestRebuiltBesideDamage(t *testing.T) {
+func TestRebuildWithCorruptPeer(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		r := newRoundsOf(t, 3, 0, nil, func(*cluster) {})
+		r := newScriptedClusterOfSize(t, 3, 0, nil, func(*cluster) {})
 		for i := range 8 {
 			r.put(fmt.Sprint("item-", i))
 		}
-		image := r.c.members[copied].disk.image(100)
+		image := r.c.members[rolledBack].disk.image(100)
 		r.put("late")
-		r.c.crash(copied, 0)
-		r.c.members[copied].disk.replace(image)
+		r.c.crash(rolledBack, 0)
+		r.c.members[rolledBack].disk.replace(image)
 		for _, k := range r.keys {
 			r.must(r.store(witness).FaultInjector().InjectCorruption(context.Background(), k))
 		}
-		r.must(r.c.start(copied))
+		r.must(r.c.start(rolledBack))
 		r.must(r.c.awaitReady(healTimeout, r.all()))
 		r.await("all copies are good", twoRounds, func() error {
 			for _, i := range r.all() {

@@ -26,12 +26,12 @@ type step struct {
 func (s step) String() string { return fmt.Sprintf("%s/%s/%d", s.kind, s.victim, s.n) }
 
 const (
-	asks    = "asks"
-	answers = "answers"
+	requester = "asks"
+	responder = "answers"
 )
 
-// steps counts the steps of a cluster's watermark rounds and crashes a node at one of them.
-type steps struct {
+// roundCrasher counts the steps of a cluster's watermark rounds and crashes a node at one of them.
+type roundCrasher struct {
 	c *cluster
 	// at is the crash point. The zero value disables the crash.
 	at step
@@ -46,7 +46,7 @@ var antiEntropy = []string{
 	"Attest", "Confirm", "RaiseFloors", "ReadClaims", "CompareRoots", "CompareNodes", "CompareItems", "Compare", "Handoff",
 }
 
-func (s *steps) see(m message) tapAction {
+func (s *roundCrasher) onMessage(m message) tapAction {
 	if !slices.Contains(antiEntropy, m.kind) {
 		return deliver
 	}
@@ -54,13 +54,13 @@ func (s *steps) see(m message) tapAction {
 	if m.isReply {
 		kind, asker, answerer = kind+"Reply", m.to, m.from
 	}
-	s.pass(step{kind: kind, victim: asks}, int(asker))
-	s.pass(step{kind: kind, victim: answers}, int(answerer))
+	s.recordStep(step{kind: kind, victim: requester}, int(asker))
+	s.recordStep(step{kind: kind, victim: responder}, int(answerer))
 	return deliver
 }
 
-// pass counts a step and crashes the node if the step is the crash point.
-func (s *steps) pass(at step, node int) {
+// recordStep counts a step and crashes the node if the step is the crash point.
+func (s *roundCrasher) recordStep(at step, node int) {
 	s.mu.Lock()
 	if !s.armed {
 		s.mu.Unlock()
@@ -79,20 +79,20 @@ func (s *steps) pass(at step, node int) {
 	}
 }
 
-func (s *steps) arm(armed bool) {
+func (s *roundCrasher) arm(armed bool) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	s.armed = armed
 }
 
-func (s *steps) crashed() int {
+func (s *roundCrasher) crashed() int {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	return s.victim
 }
 
-// oldDisk is the node whose disk is rolled back in the rebuild scenarios.
-const oldDisk = 3
+// rollbackNode is the node whose disk is rolled back in the rebuild scenarios.
+const rollbackNode = 3
 
 // TestCrashAtEachStep crashes nodes during watermark rounds that repair replicas and purge
 // tombstones. It crashes the requester and the responder at each kind of anti-entropy message, and
@@ -105,11 +105,11 @@ func TestCrashAtEachStep(t *testing.T) {
 		t.Run(fmt.Sprint("rebuilt=", rebuilt), func(t *testing.T) {
 			counted, _ := roundWithCrash(t, step{}, rebuilt)
 			for _, kind := range antiEntropy {
-				if counted[step{kind: kind, victim: asks}] == 0 && rebuilt == (kind == "ReadClaims") {
+				if counted[step{kind: kind, victim: requester}] == 0 && rebuilt == (kind == "ReadClaims") {
 					t.Errorf("no %s was asked", kind)
 				}
 			}
-			for _, at := range chosen(counted, rebuilt) {
+			for _, at := range selectCrashPoints(counted, rebuilt) {
 				t.Run(at.String(), func(t *testing.T) {
 					t.Parallel()
 					// Step counts vary between runs. If a run ends before this step, retry with an
@@ -126,11 +126,11 @@ func TestCrashAtEachStep(t *testing.T) {
 	}
 }
 
-// chosen returns the first and a late occurrence of each kind of step. If rebuilt is set, it
+// selectCrashPoints returns the first and a late occurrence of each kind of step. If rebuilt is set, it
 // returns only the steps specific to the rebuild.
-func chosen(counted map[step]int, rebuilt bool) (all []step) {
+func selectCrashPoints(counted map[step]int, rebuilt bool) (all []step) {
 	for at, n := range counted {
-		if rebuilt && !strings.HasPrefix(at.kind, "ReadClaims") && at.victim != nodeName(oldDisk) {
+		if rebuilt && !strings.HasPrefix(at.kind, "ReadClaims") && at.victim != nodeName(rollbackNode) {
 			continue
 		}
 		for _, at.n = range slices.Compact([]int{1, n - n/10}) {
@@ -145,27 +145,27 @@ func chosen(counted map[step]int, rebuilt bool) (all []step) {
 // crash point was reached.
 func roundWithCrash(t *testing.T, at step, rebuilt bool) (counted map[step]int, crashed bool) {
 	synctest.Test(t, func(t *testing.T) {
-		s := &steps{at: at, count: map[step]int{}, victim: -1}
-		r := newRounds(t, 0, s.see, func(c *cluster) {
+		s := &roundCrasher{at: at, count: map[step]int{}, victim: -1}
+		r := newScriptedCluster(t, 0, s.onMessage, func(c *cluster) {
 			s.c = c
 			for _, m := range c.members {
-				m.disk.onSync = func() { s.pass(step{kind: "sync", victim: nodeName(int(m.host))}, int(m.host)) }
+				m.disk.onSync = func() { s.recordStep(step{kind: "sync", victim: nodeName(int(m.host))}, int(m.host)) }
 			}
 		})
-		image := r.differ()
+		image := r.divergeReplicas()
 		if rebuilt {
 			time.Sleep(2 * time.Second) // let peers record a timestamp newer than the snapshot
-			r.c.crash(oldDisk, 0)
-			r.c.members[oldDisk].disk.replace(image)
+			r.c.crash(rollbackNode, 0)
+			r.c.members[rollbackNode].disk.replace(image)
 			time.Sleep(3 * time.Second)
-			r.must(r.c.start(oldDisk))
+			r.must(r.c.start(rollbackNode))
 		}
 		s.arm(true)
-		r.passTime(pastAll)
+		r.advanceClocks(pastPurgeAge)
 		noticed := false
 		for over := time.Now().Add(2 * roundEvery); time.Now().Before(over) && s.crashed() < 0; {
 			time.Sleep(100 * time.Millisecond)
-			if n := r.c.running(oldDisk); n != nil {
+			if n := r.c.running(rollbackNode); n != nil {
 				noticed = noticed || slices.ContainsFunc(n.Store().WatermarkStore().All(), func(c storage.Watermarks) bool { return c.Rebuilding })
 			}
 		}
@@ -179,24 +179,24 @@ func roundWithCrash(t *testing.T, at step, rebuilt bool) (counted map[step]int, 
 			t.Errorf("a copy was rebuilt: %v, want %v", noticed, rebuilt)
 		}
 		r.await("owners are together and nothing deleted is left", twoRounds, r.converged)
-		r.checkFloors("at the end")
+		r.checkWatermarks("at the end")
 		counted = s.count
 	})
 	return counted, crashed
 }
 
-// differ creates items and makes their replicas diverge: some are deleted, some are lost by one
+// divergeReplicas creates items and makes their replicas diverge: some are deleted, some are lost by one
 // owner, some exist on only one owner, and some have an extra version on one owner. It returns an
 // earlier disk snapshot of the node to be rolled back, which never holds a write's only copy.
-func (r *rounds) differ() (before *vfs.MemFS) {
+func (r *scriptedCluster) divergeReplicas() (before *vfs.MemFS) {
 	for i := range 24 {
 		r.put(fmt.Sprint("item-", i))
 	}
 	time.Sleep(2 * roundEvery)
-	r.await("floors rise", twoRounds, func() error { return r.floorsReach(1) })
-	before = r.c.members[oldDisk].disk.image(0)
+	r.await("floors rise", twoRounds, func() error { return r.watermarksReach(1) })
+	before = r.c.members[rollbackNode].disk.image(0)
 	one := func(k storage.Key, i int) int {
-		owners := slices.DeleteFunc(r.owners(k), func(at int) bool { return at == oldDisk })
+		owners := slices.DeleteFunc(r.owners(k), func(at int) bool { return at == rollbackNode })
 		return owners[i%len(owners)]
 	}
 	kept := slices.Clone(r.keys)
@@ -206,12 +206,12 @@ func (r *rounds) differ() (before *vfs.MemFS) {
 			r.remove(k)
 			if i%4 == 1 {
 				late := r.key(string(k.Partition) + " late")
-				r.late(one(late, i), late)
+				r.putOnOneOwner(one(late, i), late)
 			}
 		case 2:
 			r.must(r.store(one(k, i)).FaultInjector().InjectLoss(context.Background(), k, false))
 		case 3:
-			r.late(one(k, i), k)
+			r.putOnOneOwner(one(k, i), k)
 		}
 	}
 	return before

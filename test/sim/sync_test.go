@@ -10,11 +10,11 @@ import (
 	pb "github.com/starling-db/starling/proto/starling/v1"
 )
 
-// TestFailedSyncIsNoAcknowledgement makes every sync fail on one owner. Any write that is still
+// TestFailedSyncIsNotAcknowledged makes every sync fail on one owner. Any write that is still
 // acknowledged at W=all must be on that owner's disk after a power failure.
-func TestFailedSyncIsNoAcknowledgement(t *testing.T) {
+func TestFailedSyncIsNotAcknowledged(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		r := newRounds(t, 0, nil, func(*cluster) {})
+		r := newScriptedCluster(t, 0, nil, func(*cluster) {})
 		victim := r.owners(r.put("before"))[0]
 		disk := r.c.members[victim].disk
 		disk.setFaults(diskFaults{failSync: 1})

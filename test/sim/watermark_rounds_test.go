@@ -20,31 +20,31 @@ const (
 	roundEvery = 10 * time.Second
 	// twoRounds is the time limit for two watermark rounds, allowing for a retry of the first.
 	twoRounds = 100 * time.Second
-	// pastAll exceeds the minimum age at which a tombstone can be purged.
-	pastAll = 10 * time.Minute
+	// pastPurgeAge exceeds the minimum age at which a tombstone can be purged.
+	pastPurgeAge = 10 * time.Minute
 )
 
-// rounds is a small cluster for scripted tests. By default it runs anti-entropy and watermark
+// scriptedCluster is a small cluster for scripted tests. By default it runs anti-entropy and watermark
 // rounds.
-type rounds struct {
+type scriptedCluster struct {
 	*testing.T
-	plan    *Plan
-	c       *cluster
-	holds   *placement
-	bucket  uint64
-	keys    []storage.Key
-	deleted map[string]bool
+	plan          *Plan
+	c             *cluster
+	itemPlacement *placement
+	bucket        uint64
+	keys          []storage.Key
+	deleted       map[string]bool
 }
 
-// newRounds starts four nodes, so each partition has three owners and one other eligible
+// newScriptedCluster starts four nodes, so each partition has three owners and one other eligible
 // coordinator. It also creates the given number of spare nodes, without starting them. see is
 // called for every peer message, and before is called before any node starts.
-func newRounds(t *testing.T, spare int, see tap, before func(*cluster)) *rounds {
-	return newRoundsOf(t, 4, spare, see, before)
+func newScriptedCluster(t *testing.T, spare int, see tap, before func(*cluster)) *scriptedCluster {
+	return newScriptedClusterOfSize(t, 4, spare, see, before)
 }
 
-// newRoundsOf starts a scripted test cluster with the given number of nodes.
-func newRoundsOf(t *testing.T, nodes, spare int, see tap, before func(*cluster)) *rounds {
+// newScriptedClusterOfSize starts a scripted test cluster with the given number of nodes.
+func newScriptedClusterOfSize(t *testing.T, nodes, spare int, see tap, before func(*cluster)) *scriptedCluster {
 	p := &Plan{
 		Seed: 1, Nodes: nodes, Spare: spare, Partitions: 8, MemTable: 1 << 20, MaxSiblings: 100, Clocks: make([]Clock, nodes+spare), Repair: roundEvery,
 	}
@@ -52,7 +52,7 @@ func newRoundsOf(t *testing.T, nodes, spare int, see tap, before func(*cluster))
 	if err != nil {
 		t.Fatal(err)
 	}
-	r := &rounds{T: t, plan: p, c: c, deleted: map[string]bool{}}
+	r := &scriptedCluster{T: t, plan: p, c: c, deleted: map[string]bool{}}
 	t.Cleanup(r.end)
 	c.tap = see
 	for _, m := range c.members {
@@ -68,19 +68,19 @@ func newRoundsOf(t *testing.T, nodes, spare int, see tap, before func(*cluster))
 	list, err := c.admin(0).ListBuckets(context.Background(), &pb.ListBucketsRequest{})
 	r.must(err)
 	r.bucket = list.GetBuckets()[0].GetId()
-	r.findHoldings()
+	r.reloadPlacement()
 	return r
 }
 
-// findHoldings reloads item placement from the current ring.
-func (r *rounds) findHoldings() {
+// reloadPlacement reloads item placement from the current ring.
+func (r *scriptedCluster) reloadPlacement() {
 	var err error
-	r.holds, err = loadPlacement(r.c, []Bucket{{Name: "default", Policy: history.Siblings, N: 3}}, map[string]uint64{"default": r.bucket})
+	r.itemPlacement, err = loadPlacement(r.c, []Bucket{{Name: "default", Policy: history.Siblings, N: 3}}, map[string]uint64{"default": r.bucket})
 	r.must(err)
 }
 
 // end stops the cluster, and logs the trace if the test failed in verbose mode.
-func (r *rounds) end() {
+func (r *scriptedCluster) end() {
 	r.c.close()
 	time.Sleep(time.Minute) // wait for in-flight memberlist probes to time out
 	if r.Failed() && testing.Verbose() {
@@ -88,21 +88,23 @@ func (r *rounds) end() {
 	}
 }
 
-func (r *rounds) must(err error) {
+func (r *scriptedCluster) must(err error) {
 	r.Helper()
 	if err != nil {
 		r.Fatal(err)
 	}
 }
 
-func (r *rounds) all() []int { return r.c.inUse() }
+func (r *scriptedCluster) all() []int { return r.c.inUse() }
 
-func (r *rounds) store(i int) *storage.Store { return r.c.running(i).Store() }
+func (r *scriptedCluster) store(i int) *storage.Store { return r.c.running(i).Store() }
 
-func (r *rounds) owners(k storage.Key) []int { return r.holds.owners(k.Bucket, k.Token) }
+func (r *scriptedCluster) owners(k storage.Key) []int {
+	return r.itemPlacement.owners(k.Bucket, k.Token)
+}
 
 // put writes an item to all its owners.
-func (r *rounds) put(name string) storage.Key {
+func (r *scriptedCluster) put(name string) storage.Key {
 	k := r.key(name)
 	_, err := r.c.kv(0).Put(context.Background(), &pb.PutRequest{
 		Bucket: "default", Key: &pb.ItemKey{PartitionKey: k.Partition}, Value: k.Partition, Options: &pb.WriteOptions{W: replicas(3)},
@@ -113,7 +115,7 @@ func (r *rounds) put(name string) storage.Key {
 }
 
 // remove deletes an item at all its owners.
-func (r *rounds) remove(k storage.Key) {
+func (r *scriptedCluster) remove(k storage.Key) {
 	_, err := r.c.kv(0).Delete(context.Background(), &pb.DeleteRequest{
 		Bucket: "default", Key: &pb.ItemKey{PartitionKey: k.Partition}, Options: &pb.WriteOptions{W: replicas(3)},
 	})
@@ -121,21 +123,21 @@ func (r *rounds) remove(k storage.Key) {
 	r.deleted[string(k.Partition)] = true
 }
 
-// passTime steps every node's clock forward by d.
-func (r *rounds) passTime(d time.Duration) {
+// advanceClocks steps every node's clock forward by d.
+func (r *scriptedCluster) advanceClocks(d time.Duration) {
 	for _, m := range r.c.members {
 		m.clock.jump(d)
 	}
 }
 
-func (r *rounds) key(name string) storage.Key {
+func (r *scriptedCluster) key(name string) storage.Key {
 	key := []byte(name)
 	return storage.Key{Bucket: r.bucket, Token: uint64(ring.TokenOf(r.bucket, key)), Partition: key}
 }
 
-// late stores a put on a single owner, as if it had arrived late from a dead coordinator.
-func (r *rounds) late(at int, k storage.Key) {
-	if !r.orphan(k, causal.Write{Value: k.Partition}, at) {
+// putOnOneOwner stores a put on a single owner, as if it had arrived late from a dead coordinator.
+func (r *scriptedCluster) putOnOneOwner(at int, k storage.Key) {
+	if !r.storeOrphanWrite(k, causal.Write{Value: k.Partition}, at) {
 		r.Errorf("a late write of %s was refused by %s", k.Partition, nodeName(at))
 		return
 	}
@@ -144,10 +146,10 @@ func (r *rounds) late(at int, k storage.Key) {
 	}
 }
 
-// orphan stores a write on only the given owners, as if its coordinator had died before persisting
+// storeOrphanWrite stores a write on only the given owners, as if its coordinator had died before persisting
 // the write or any hint. The write gets the lowest timestamp that the first owner still accepts.
 // The result reports whether all the given owners accepted it.
-func (r *rounds) orphan(k storage.Key, write causal.Write, at ...int) bool {
+func (r *scriptedCluster) storeOrphanWrite(k storage.Key, write causal.Write, at ...int) bool {
 	before := r.state(at[0], k).WithoutWatermarks()
 	h := max(r.store(at[0]).WatermarkStore().ClosedTimestamp(), before.MaxHLC()) + 1
 	write.RequestID[0] = 1 // no other write of the item has it
@@ -164,7 +166,7 @@ func (r *rounds) orphan(k storage.Key, write causal.Write, at ...int) bool {
 }
 
 // state reads an owner's copy.
-func (r *rounds) state(at int, k storage.Key) causal.State {
+func (r *scriptedCluster) state(at int, k storage.Key) causal.State {
 	state, err := r.store(at).Get(context.Background(), k)
 	r.must(err)
 	return state
@@ -172,7 +174,7 @@ func (r *rounds) state(at int, k storage.Key) causal.State {
 
 // converged returns an error unless all owners hold identical replicas of each live item, and no
 // node holds anything else, including tombstones.
-func (r *rounds) converged() error {
+func (r *scriptedCluster) converged() error {
 	for _, k := range r.keys {
 		owners := r.owners(k)
 		for _, i := range r.all() {
@@ -181,7 +183,7 @@ func (r *rounds) converged() error {
 			switch {
 			case live != want, !want && len(state.Versions) > 0:
 				return fmt.Errorf("%s, deleted %v, owned by %v, is on %s: %v%s",
-					k.Partition, r.deleted[string(k.Partition)], owners, nodeName(i), state.Versions, r.claims(k))
+					k.Partition, r.deleted[string(k.Partition)], owners, nodeName(i), state.Versions, r.describeWatermarks(k))
 			case want && state.Digest() != r.state(owners[0], k).Digest():
 				return fmt.Errorf("%s differs between %s and %s", k.Partition, nodeName(i), nodeName(owners[0]))
 			}
@@ -190,8 +192,8 @@ func (r *rounds) converged() error {
 	return nil
 }
 
-// claims formats each node's version count and watermarks for an item, for failure messages.
-func (r *rounds) claims(k storage.Key) (out string) {
+// describeWatermarks formats each node's version count and watermarks for an item, for failure messages.
+func (r *scriptedCluster) describeWatermarks(k storage.Key) (out string) {
 	for _, i := range r.all() {
 		c := r.store(i).WatermarksFor(3, k.Token)
 		out += fmt.Sprintf("\n%s has %d versions, %+v, attested %v", nodeName(i), len(r.state(i, k).Versions), c, r.store(i).WatermarkStore().ClosedTimestamp())
@@ -200,7 +202,7 @@ func (r *rounds) claims(k storage.Key) (out string) {
 }
 
 // await polls check until it returns nil, and fails the test on timeout.
-func (r *rounds) await(what string, within time.Duration, check func() error) {
+func (r *scriptedCluster) await(what string, within time.Duration, check func() error) {
 	r.Helper()
 	deadline := time.Now().Add(within)
 	for {
@@ -215,8 +217,8 @@ func (r *rounds) await(what string, within time.Duration, check func() error) {
 	}
 }
 
-// floorsReach returns an error unless every owner of every item has a low watermark of at least h.
-func (r *rounds) floorsReach(h causal.HLC) error {
+// watermarksReach returns an error unless every owner of every item has a low watermark of at least h.
+func (r *scriptedCluster) watermarksReach(h causal.HLC) error {
 	for _, k := range r.keys {
 		for _, i := range r.owners(k) {
 			if c := r.store(i).WatermarksFor(3, k.Token); c.LowWatermark < h {
@@ -227,10 +229,10 @@ func (r *rounds) floorsReach(h causal.HLC) error {
 	return nil
 }
 
-// checkFloors verifies the low watermark invariant against the other owners' data: an owner must
+// checkWatermarks verifies the low watermark invariant against the other owners' data: an owner must
 // have stored or superseded every write up to its watermark. The order of the reads makes the check
 // safe on a running cluster.
-func (r *rounds) checkFloors(when string) {
+func (r *scriptedCluster) checkWatermarks(when string) {
 	r.Helper()
 	for _, k := range r.keys {
 		for _, from := range r.owners(k) {

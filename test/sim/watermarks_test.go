@@ -15,15 +15,15 @@ import (
 	"github.com/starling-db/starling/ring"
 )
 
-// watcher is a tap whose handler can be replaced while the cluster runs.
-type watcher struct {
-	mu  sync.Mutex
-	see tap
+// switchableTap is a tap whose handler can be replaced while the cluster runs.
+type switchableTap struct {
+	mu      sync.Mutex
+	handler tap
 }
 
-func (w *watcher) pass(m message) tapAction {
+func (w *switchableTap) dispatch(m message) tapAction {
 	w.mu.Lock()
-	see := w.see
+	see := w.handler
 	w.mu.Unlock()
 	if see == nil {
 		return deliver
@@ -31,40 +31,40 @@ func (w *watcher) pass(m message) tapAction {
 	return see(m)
 }
 
-func (w *watcher) set(see tap) {
+func (w *switchableTap) set(see tap) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
-	w.see = see
+	w.handler = see
 }
 
-// TestFloorsAreTrue checks the low watermark invariant in scenarios that depend on the order of the
+// TestLowWatermarkInvariant checks the low watermark invariant in scenarios that depend on the order of the
 // steps in a watermark round.
-func TestFloorsAreTrue(t *testing.T) {
-	for name, story := range map[string]func(*rounds, *watcher){
-		"LateWrite": lateWrite, "BrokenExchange": brokenExchange, "LostAtTheEnd": lostAtTheEnd, "OwnerAway": ownerAway,
+func TestLowWatermarkInvariant(t *testing.T) {
+	for name, story := range map[string]func(*scriptedCluster, *switchableTap){
+		"LateWrite": lateWrite, "BrokenExchange": brokenExchange, "LostAtTheEnd": leaderLosesItem, "OwnerAway": ownerDown,
 	} {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
-				w := new(watcher)
-				r := newRounds(t, 0, w.pass, func(*cluster) {})
+				w := new(switchableTap)
+				r := newScriptedCluster(t, 0, w.dispatch, func(*cluster) {})
 				for i := range 16 {
 					r.put(fmt.Sprint("item-", i))
 				}
 				time.Sleep(2 * roundEvery)
-				r.await("floors rise", twoRounds, func() error { return r.floorsReach(1) })
+				r.await("floors rise", twoRounds, func() error { return r.watermarksReach(1) })
 				story(r, w)
 				w.set(nil)
 				r.await("owners are together", twoRounds, r.converged)
-				r.checkFloors("at the end")
+				r.checkWatermarks("at the end")
 			})
 		})
 	}
 }
 
-// afterRounds waits for n round intervals and checks the low watermark invariant every second.
-func (r *rounds) afterRounds(n int) {
+// checkDuringRounds waits for n round intervals and checks the low watermark invariant every second.
+func (r *scriptedCluster) checkDuringRounds(n int) {
 	for over := time.Now().Add(time.Duration(n) * roundEvery); time.Now().Before(over); time.Sleep(time.Second) {
-		r.checkFloors("while rounds go on")
+		r.checkWatermarks("while rounds go on")
 		if r.Failed() {
 			r.FailNow()
 		}
@@ -74,7 +74,7 @@ func (r *rounds) afterRounds(n int) {
 // lateWrite delivers a write from a dead coordinator to one owner while a round's Attest requests
 // are in flight on slow links. The owner has not closed that timestamp yet and accepts the write,
 // so the anti-entropy exchange that follows must replicate it to the others.
-func lateWrite(r *rounds, w *watcher) {
+func lateWrite(r *scriptedCluster, w *switchableTap) {
 	k := r.keys[0]
 	owners := r.owners(k)
 	for _, from := range r.all() {
@@ -82,24 +82,24 @@ func lateWrite(r *rounds, w *watcher) {
 			r.c.set(link{hostID(from), hostID(to)}, memnet.LinkState{Delay: 20 * time.Millisecond})
 		}
 	}
-	r.passTime(time.Minute)
+	r.advanceClocks(time.Minute)
 	var wrote atomic.Bool
 	w.set(func(m message) tapAction {
 		if m.kind == "Attest" && !m.isReply && m.from == hostID(owners[0]) && wrote.CompareAndSwap(false, true) {
-			r.late(owners[1], k)
+			r.putOnOneOwner(owners[1], k)
 		}
 		return deliver
 	})
-	r.afterRounds(2)
+	r.checkDuringRounds(2)
 }
 
 // brokenExchange stores a write on a single owner, and fails every anti-entropy exchange with that
 // owner by partitioning the pair until the request times out.
-func brokenExchange(r *rounds, w *watcher) {
+func brokenExchange(r *scriptedCluster, w *switchableTap) {
 	k := r.keys[0]
 	alone := hostID(r.owners(k)[1])
-	r.late(int(alone), k)
-	partition := uint32(r.holds.layout.PartitionOf(ring.Token(k.Token)))
+	r.putOnOneOwner(int(alone), k)
+	partition := uint32(r.itemPlacement.layout.PartitionOf(ring.Token(k.Token)))
 	w.set(func(m message) tapAction {
 		if slices.Contains(m.request.GetCompareRoots().GetPartitions(), partition) && (m.from == alone || m.to == alone) {
 			r.cut(m.from, m.to, true)
@@ -107,22 +107,22 @@ func brokenExchange(r *rounds, w *watcher) {
 		}
 		return deliver
 	})
-	r.afterRounds(4)
+	r.checkDuringRounds(4)
 }
 
-func (r *rounds) cut(a, b hostID, cut bool) {
+func (r *scriptedCluster) cut(a, b hostID, cut bool) {
 	r.c.set(link{a, b}, memnet.LinkState{Cut: cut})
 	r.c.set(link{b, a}, memnet.LinkState{Cut: cut})
 }
 
-// lostAtTheEnd drops the round leader's final RaiseFloors requests, and then silently removes an
+// leaderLosesItem drops the round leader's final RaiseFloors requests, and then silently removes an
 // item from the leader. The other owners' low watermarks must still cover everything that the
 // leader may have purged, so that the item is repaired instead of being treated as purged.
-func lostAtTheEnd(r *rounds, w *watcher) {
+func leaderLosesItem(r *scriptedCluster, w *switchableTap) {
 	k := r.keys[0]
 	owners := r.owners(k)
 	leader := owners[0]
-	r.passTime(time.Minute)
+	r.advanceClocks(time.Minute)
 	w.set(func(m message) tapAction {
 		if m.kind == "RaiseFloors" && !m.isReply && m.from == hostID(leader) {
 			return resetConn
@@ -140,18 +140,18 @@ func lostAtTheEnd(r *rounds, w *watcher) {
 	w.set(nil)
 }
 
-// ownerAway deletes an item while one owner is down, without storing a hint. The other owners must
+// ownerDown deletes an item while one owner is down, without storing a hint. The other owners must
 // retain the tombstone until that owner returns.
-func ownerAway(r *rounds, _ *watcher) {
+func ownerDown(r *scriptedCluster, _ *switchableTap) {
 	k := r.keys[0]
 	owners := r.owners(k)
 	away := owners[2]
 	r.c.crash(away, 0)
-	if !r.orphan(k, causal.Write{Tombstone: true, Context: r.state(owners[0], k).Context()}, owners[:2]...) {
+	if !r.storeOrphanWrite(k, causal.Write{Tombstone: true, Context: r.state(owners[0], k).Context()}, owners[:2]...) {
 		r.Fatal("the delete was refused")
 	}
 	r.deleted[string(k.Partition)] = true
-	r.passTime(pastAll)
+	r.advanceClocks(pastPurgeAge)
 	time.Sleep(5 * roundEvery)
 	for _, i := range owners[:2] {
 		if len(r.state(i, k).Versions) == 0 {

@@ -49,13 +49,13 @@ func openBrowser(t *testing.T) *browser {
 	t.Cleanup(cancel)
 	b := &browser{T: t, ctx: ctx}
 	b.do(chromedp.Navigate("about:blank")) // launches the browser
-	if err := chromedp.Listen(ctx, b.hear); err != nil {
+	if err := chromedp.Listen(ctx, b.handleEvent); err != nil {
 		t.Fatal(err)
 	}
 	return b
 }
 
-func (b *browser) hear(event any) {
+func (b *browser) handleEvent(event any) {
 	var fault string
 	switch e := event.(type) {
 	case *log.EventEntryAdded:
@@ -74,8 +74,8 @@ func (b *browser) hear(event any) {
 	}
 }
 
-// complaints returns the errors and warnings logged since the last call.
-func (b *browser) complaints() []string {
+// takeLoggedErrors returns the errors and warnings logged since the last call.
+func (b *browser) takeLoggedErrors() []string {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	all := b.faults
@@ -90,7 +90,7 @@ func (b *browser) do(steps ...chromedp.Action[chromedp.Void]) {
 	}
 }
 
-func ask[T any](b *browser, expression string) T {
+func evaluate[T any](b *browser, expression string) T {
 	b.Helper()
 	value, err := chromedp.Run(b.ctx, chromedp.Evaluate[T](expression))
 	if err != nil {
@@ -101,8 +101,8 @@ func ask[T any](b *browser, expression string) T {
 
 const viewportHeight = 800
 
-// look sets the emulated color scheme and viewport width.
-func (b *browser) look(scheme string, width int64) {
+// emulateDisplay sets the emulated color scheme and viewport width.
+func (b *browser) emulateDisplay(scheme string, width int64) {
 	b.Helper()
 	b.do(chromedp.EmulateViewport(width, viewportHeight))
 	_, err := chromedp.Call(b.ctx, emulation.SetEmulatedMedia, emulation.SetEmulatedMediaParams{
@@ -120,14 +120,14 @@ var checks string
 func (b *browser) open(url string) []string {
 	b.Helper()
 	b.do(chromedp.Navigate(url))
-	return append(ask[[]string](b, checks), b.complaints()...)
+	return append(evaluate[[]string](b, checks), b.takeLoggedErrors()...)
 }
 
-// keep saves a screenshot of up to 3,000 pixels of the page.
-func (b *browser) keep(name string) {
+// saveScreenshot saves a screenshot of up to 3,000 pixels of the page.
+func (b *browser) saveScreenshot(name string) {
 	b.Helper()
-	width := ask[int64](b, `innerWidth`)
-	b.do(chromedp.EmulateViewport(width, ask[int64](b, `Math.min(document.documentElement.scrollHeight, 3000)`)))
+	width := evaluate[int64](b, `innerWidth`)
+	b.do(chromedp.EmulateViewport(width, evaluate[int64](b, `Math.min(document.documentElement.scrollHeight, 3000)`)))
 	defer b.do(chromedp.EmulateViewport(width, viewportHeight))
 	picture, err := chromedp.Run(b.ctx, chromedp.CaptureScreenshot())
 	if err == nil {
@@ -141,15 +141,15 @@ func (b *browser) keep(name string) {
 // controls is a JavaScript expression for the page's visible interactive elements.
 const controls = `[...document.querySelectorAll('a[href],button,summary,input,select,textarea,[tabindex="0"]')].filter((e) => e.type !== 'hidden' && e.checkVisibility())`
 
-// touch tabs through the page and reports controls that are unreachable by keyboard or have no
+// checkAccessibility tabs through the page and reports controls that are unreachable by keyboard or have no
 // accessible name.
-func (b *browser) touch() (faults []string) {
+func (b *browser) checkAccessibility() (faults []string) {
 	b.Helper()
 	// Keep the automatic refresh, even one in flight, from replacing the controls that were visited.
-	ask[bool](b, `Element.prototype.replaceChildren = () => {}, true`)
-	count := ask[int](b, `window.met = new Set(); document.activeElement.blur(); document.addEventListener('focusin', (e) => met.add(e.target)); `+controls+`.length`)
+	evaluate[bool](b, `Element.prototype.replaceChildren = () => {}, true`)
+	count := evaluate[int](b, `window.met = new Set(); document.activeElement.blur(); document.addEventListener('focusin', (e) => met.add(e.target)); `+controls+`.length`)
 	b.do(chromedp.KeyEvent(strings.Repeat(kb.Tab, count+3)))
-	for _, missed := range ask[[]string](b, controls+`.filter((e) => !met.has(e)).map((e) => e.outerHTML.slice(0, 120))`) {
+	for _, missed := range evaluate[[]string](b, controls+`.filter((e) => !met.has(e)).map((e) => e.outerHTML.slice(0, 120))`) {
 		faults = append(faults, "the keyboard does not reach "+missed)
 	}
 	tree, err := chromedp.Call(b.ctx, accessibility.GetFullAXTree, accessibility.GetFullAXTreeParams{})
@@ -176,7 +176,7 @@ func (b *browser) tabTo(control string) {
 	b.Helper()
 	for range 60 {
 		b.do(chromedp.KeyEvent(kb.Tab))
-		if ask[bool](b, `document.activeElement.matches('`+control+`')`) {
+		if evaluate[bool](b, `document.activeElement.matches('`+control+`')`) {
 			return
 		}
 	}

@@ -34,14 +34,14 @@ func checkPages(t *testing.T, base, node string, more map[string]string) {
 	b := openBrowser(t)
 	for scheme, widths := range map[string][]int64{"light": {1280, 390}, "dark": {1280, 360}} {
 		for _, width := range widths {
-			b.look(scheme, width)
+			b.emulateDisplay(scheme, width)
 			for _, some := range []map[string]string{pages, more} {
 				for name, path := range some {
 					name = fmt.Sprintf("%s-%s-%d", name, scheme, width)
 					faults := b.open(base + strings.ReplaceAll(path, "NODE", node))
-					b.keep(name)
+					b.saveScreenshot(name)
 					if scheme == "light" && width == 1280 {
-						faults = append(faults, b.touch()...)
+						faults = append(faults, b.checkAccessibility()...)
 					}
 					for _, fault := range faults {
 						t.Errorf("%s: %s", name, fault)
@@ -52,8 +52,8 @@ func checkPages(t *testing.T, base, node string, more map[string]string) {
 	}
 }
 
-// TestChecksFind verifies the page checks themselves, on a page that has each kind of defect.
-func TestChecksFind(t *testing.T) {
+// TestChecksDetectDefects verifies the page checks themselves, on a page that has each kind of defect.
+func TestChecksDetectDefects(t *testing.T) {
 	server := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
 		w.Header().Set("Content-Security-Policy", "default-src 'none'; style-src 'unsafe-inline'")
 		_, _ = io.WriteString(w, `<!doctype html><title>x</title><link rel="icon" href="data:,"><p style="color: #999">pale</p><p style="width: 500px">wide</p>
@@ -61,8 +61,8 @@ func TestChecksFind(t *testing.T) {
 	}))
 	t.Cleanup(server.Close)
 	b := openBrowser(t)
-	b.look("light", 360)
-	found := strings.Join(append(b.open(server.URL), b.touch()...), "\n")
+	b.emulateDisplay("light", 360)
+	found := strings.Join(append(b.open(server.URL), b.checkAccessibility()...), "\n")
 	for _, want := range []string{"scrolls sideways: it is 508 wide", `contrast 2.85 of "pale"`, "Content Security Policy", "a button has no name", "does not reach <a href"} {
 		if !strings.Contains(found, want) {
 			t.Errorf("nothing says %q:\n%s", want, found)
@@ -140,11 +140,11 @@ func TestRealNodes(t *testing.T) {
 	cluster, c := realCluster(t)
 	base := "http://" + cluster.Servers[0].HTTP
 	b := openBrowser(t)
-	b.look("light", 1280)
+	b.emulateDisplay("light", 1280)
 	if faults := b.open(base + "/"); len(faults) > 0 {
 		t.Error(faults)
 	}
-	if shown := ask[int](b, `document.querySelectorAll('.nodes tbody tr').length`); shown != 5 {
+	if shown := evaluate[int](b, `document.querySelectorAll('.nodes tbody tr').length`); shown != 5 {
 		t.Errorf("the page shows %d nodes", shown)
 	}
 	cluster.Servers[4].Kill()
@@ -158,7 +158,7 @@ func TestRealNodes(t *testing.T) {
 				}
 			}
 		}
-		if strings.Contains(ask[string](b, `document.querySelector('.findings')?.textContent ?? ''`), "starling cluster replace n5") {
+		if strings.Contains(evaluate[string](b, `document.querySelector('.findings')?.textContent ?? ''`), "starling cluster replace n5") {
 			break
 		}
 		if time.Now().After(deadline) {
@@ -168,7 +168,7 @@ func TestRealNodes(t *testing.T) {
 	if took := time.Since(noticed); noticed.IsZero() || took > 2*time.Second {
 		t.Errorf("the page said so %v after the node had noticed", took)
 	}
-	if faults := b.complaints(); len(faults) > 0 {
+	if faults := b.takeLoggedErrors(); len(faults) > 0 {
 		t.Error(faults)
 	}
 	b.awaitCharts()
@@ -188,7 +188,7 @@ func TestHealthyCluster(t *testing.T) {
 // awaitCharts waits until the open page has enough samples to draw a chart.
 func (b *browser) awaitCharts() {
 	b.Helper()
-	for deadline := time.Now().Add(time.Minute); !ask[bool](b, `document.querySelector('.plot') !== null`); {
+	for deadline := time.Now().Add(time.Minute); !evaluate[bool](b, `document.querySelector('.plot') !== null`); {
 		if time.Now().After(deadline) {
 			b.Fatal("the page has no charts")
 		}
@@ -211,29 +211,29 @@ func TestCopyCommand(t *testing.T) {
 		{"/access", `delete Navigator.prototype.clipboard`, "starling user list"},
 	} {
 		b.do(chromedp.Navigate(server.URL + test.path))
-		ask[bool](b, test.prepare)
-		ask[bool](b, `document.querySelector('footer .copy').focus(), true`)
+		evaluate[bool](b, test.prepare)
+		evaluate[bool](b, `document.querySelector('footer .copy').focus(), true`)
 		b.do(chromedp.KeyEvent(kb.Enter))
 		deadline := time.Now().Add(10 * time.Second)
-		for ask[string](b, `document.activeElement.textContent`) != "Copied" {
+		for evaluate[string](b, `document.activeElement.textContent`) != "Copied" {
 			if time.Now().After(deadline) {
 				t.Fatalf("%s: the button does not confirm the copy", test.path)
 			}
 		}
-		ask[bool](b, `document.querySelector('input[name="name"]').focus(), true`)
+		evaluate[bool](b, `document.querySelector('input[name="name"]').focus(), true`)
 		paste := input.DispatchKeyEventParams{Type: "keyDown", Commands: []string{"paste"}}
 		if _, err := chromedp.Call(b.ctx, input.DispatchKeyEvent, paste); err != nil {
 			t.Fatal(err)
 		}
-		if got := ask[string](b, `document.activeElement.value`); got != test.want {
+		if got := evaluate[string](b, `document.activeElement.value`); got != test.want {
 			t.Errorf("%s: pasted %q, want %q", test.path, got, test.want)
 		}
 	}
 }
 
-// TestByKeyboard performs common tasks with the keyboard only: it looks up an item with siblings,
+// TestKeyboardNavigation performs common tasks with the keyboard only: it looks up an item with siblings,
 // applies the displayed plan to add a node, and waits for the rebalance to finish.
-func TestByKeyboard(t *testing.T) {
+func TestKeyboardNavigation(t *testing.T) {
 	cluster, _ := realCluster(t)
 	sixth, err := cluster.NewServer("n6")
 	if err == nil {
@@ -244,12 +244,12 @@ func TestByKeyboard(t *testing.T) {
 	}
 	t.Cleanup(sixth.Kill)
 	b := openBrowser(t)
-	b.look("light", 1280)
+	b.emulateDisplay("light", 1280)
 	seen := func(selector, text string) {
 		t.Helper()
-		for deadline := time.Now().Add(time.Minute); !strings.Contains(ask[string](b, `document.querySelector('`+selector+`')?.textContent ?? ''`), text); time.Sleep(50 * time.Millisecond) {
+		for deadline := time.Now().Add(time.Minute); !strings.Contains(evaluate[string](b, `document.querySelector('`+selector+`')?.textContent ?? ''`), text); time.Sleep(50 * time.Millisecond) {
 			if time.Now().After(deadline) {
-				t.Fatalf("%s does not say %q:\n%s", selector, text, ask[string](b, `document.querySelector('main').innerText`))
+				t.Fatalf("%s does not say %q:\n%s", selector, text, evaluate[string](b, `document.querySelector('main').innerText`))
 			}
 		}
 	}
@@ -271,14 +271,14 @@ func TestByKeyboard(t *testing.T) {
 	b.tabTo(`button`)
 	b.do(chromedp.KeyEvent(kb.Enter))
 	seen("main", "n6 joins")
-	b.keep("plan")
+	b.saveScreenshot("plan")
 	seen("button.main", "Apply this plan") // appears once the sixth node can be added
 	b.tabTo(`button.main`)
 	b.do(chromedp.KeyEvent(kb.Enter))
 	seen("main", "committed")
 	seen("main .lead", "stable")
-	b.keep("moved")
-	if faults := b.complaints(); len(faults) > 0 {
+	b.saveScreenshot("moved")
+	if faults := b.takeLoggedErrors(); len(faults) > 0 {
 		t.Error(faults)
 	}
 }

@@ -40,11 +40,11 @@ func TestPackagedNode(t *testing.T) {
 	node := startNode(t, spawn.Options{
 		Nodes: 1, Name: "packaged", Binary: binary, Dir: t.TempDir(), Args: []string{"--config", filepath.Join(unpacked, "etc/starling/starling.yaml")},
 	})
-	said(t, nil, binary, "health", "--http-addr", node.HTTP, "--wait", "1m")
-	if got := said(t, nil, binary, "status", "--addr", node.Client, "-o", "json"); !strings.Contains(got, `"1.2.0-rc1"`) {
+	mustRun(t, nil, binary, "health", "--http-addr", node.HTTP, "--wait", "1m")
+	if got := mustRun(t, nil, binary, "status", "--addr", node.Client, "-o", "json"); !strings.Contains(got, `"1.2.0-rc1"`) {
 		t.Errorf("the node does not say its version: %s", got)
 	}
-	if got := said(t, nil, binary, "version"); !regexp.MustCompile(`^starling 1\.2\.0-rc1 \([0-9a-f]{12}`).MatchString(got) {
+	if got := mustRun(t, nil, binary, "version"); !regexp.MustCompile(`^starling 1\.2\.0-rc1 \([0-9a-f]{12}`).MatchString(got) {
 		t.Errorf("%q names no version and commit", got)
 	}
 }
@@ -82,7 +82,7 @@ func systemdAnalyze(t *testing.T) (path string, env []string) {
 	if path, err := exec.LookPath("systemd-analyze"); err == nil {
 		return path, nil
 	}
-	return fetched(t, "usr/bin/systemd-analyze", "systemd", "libsystemd-shared")
+	return fetchDebianProgram(t, "usr/bin/systemd-analyze", "systemd", "libsystemd-shared")
 }
 
 // TestUnit validates the server's unit with systemd-analyze.
@@ -98,10 +98,10 @@ func TestUnit(t *testing.T) {
 	if err := os.WriteFile(unit, []byte(here), 0o600); err != nil {
 		t.Fatal(err)
 	}
-	if complaints := said(t, env, analyze, "verify", "--man=no", unit); complaints != "" {
+	if complaints := mustRun(t, env, analyze, "verify", "--man=no", unit); complaints != "" {
 		t.Error(complaints)
 	}
-	report := said(t, env, analyze, "security", "--offline=yes", unit)
+	report := mustRun(t, env, analyze, "security", "--offline=yes", unit)
 	exposure := regexp.MustCompile(`Overall exposure level for starling.service: ([0-9.]+)`).FindStringSubmatch(report)
 	if exposure == nil {
 		t.Fatal(report)
@@ -115,7 +115,7 @@ func TestUnit(t *testing.T) {
 // arguments, and checks that it starts no service.
 func TestInstallingStartsNothing(t *testing.T) {
 	control, stubs := t.TempDir(), t.TempDir()
-	said(t, nil, "dpkg-deb", "--control", made("deb"), control)
+	mustRun(t, nil, "dpkg-deb", "--control", packagePath("deb"), control)
 	calls := filepath.Join(stubs, "calls")
 	for _, name := range []string{"systemctl", "systemd-sysusers"} {
 		if err := os.WriteFile(filepath.Join(stubs, name), []byte("#!/bin/sh\necho "+name+" \"$@\" >>"+calls+"\n"), 0o700); err != nil {
@@ -132,7 +132,7 @@ func TestInstallingStartsNothing(t *testing.T) {
 		{[]string{"2"}, "systemctl restart starling"},
 		{[]string{"abort-upgrade", "1.1.0"}, ""},
 	} {
-		got := said(t, []string{"PATH=" + stubs + ":" + os.Getenv("PATH")}, "sh", append([]string{filepath.Join(control, "postinst")}, c.args...)...)
+		got := mustRun(t, []string{"PATH=" + stubs + ":" + os.Getenv("PATH")}, "sh", append([]string{filepath.Join(control, "postinst")}, c.args...)...)
 		if !strings.Contains(got, c.want) || c.want == "" && got != "" {
 			t.Errorf("%q: says %q, want %q", c.args, got, c.want)
 		}

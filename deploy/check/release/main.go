@@ -66,7 +66,7 @@ func (r *release) writeTo(ctx context.Context, dir string, on []platform) (err e
 			return fmt.Errorf("%s: %w", p, err)
 		}
 	}
-	if err := sum(done); err != nil {
+	if err := writeChecksums(done); err != nil {
 		return err
 	}
 	if err := context.Cause(ctx); err != nil {

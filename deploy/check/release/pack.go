@@ -25,8 +25,8 @@ type file struct {
 	// omits the file from that format.
 	installed, archived string
 	mode                os.FileMode
-	// kept marks a configuration file whose local edits survive an upgrade.
-	kept bool
+	// isConfig marks a configuration file whose local edits survive an upgrade.
+	isConfig bool
 	// only restricts the file to "deb" or "rpm"; empty means both.
 	only string
 }
@@ -40,7 +40,7 @@ func (r *release) files(p platform) ([]file, error) {
 	ours := func(name string) string { return filepath.Join(r.root, name) }
 	all := []file{
 		{from: r.binary(p), installed: "/usr/bin/starling", archived: "starling", mode: 0o755},
-		{from: made("starling.yaml"), installed: "/etc/starling/starling.yaml", archived: "starling.yaml", kept: true},
+		{from: made("starling.yaml"), installed: "/etc/starling/starling.yaml", archived: "starling.yaml", isConfig: true},
 		{from: made("bash"), installed: "/usr/share/bash-completion/completions/starling", archived: "completions/starling.bash"},
 		{from: made("fish"), installed: "/usr/share/fish/vendor_completions.d/starling.fish", archived: "completions/starling.fish"},
 		{from: made("zsh"), installed: "/usr/share/zsh/vendor-completions/_starling", archived: "completions/_starling", only: "deb"},
@@ -54,7 +54,7 @@ func (r *release) files(p platform) ([]file, error) {
 		all = append(all,
 			file{from: ours("deploy/packages/starling.service"), installed: "/usr/lib/systemd/system/starling.service", archived: "systemd/starling.service"},
 			file{from: ours("deploy/packages/sysusers.conf"), installed: "/usr/lib/sysusers.d/starling.conf", archived: "systemd/sysusers.conf"},
-			file{from: ours("deploy/packages/backup.env"), installed: "/etc/starling/backup.env", archived: "systemd/backup.env", kept: true})
+			file{from: ours("deploy/packages/backup.env"), installed: "/etc/starling/backup.env", archived: "systemd/backup.env", isConfig: true})
 		for _, job := range scheduledJobs {
 			for _, unit := range []string{job + ".service", job + ".timer"} {
 				all = append(all, file{from: ours("deploy/packages/" + unit), installed: "/usr/lib/systemd/system/" + unit, archived: "systemd/" + unit})
@@ -90,7 +90,7 @@ func (r *release) pack(ctx context.Context, p platform, dir string) error {
 		if err := context.Cause(ctx); err != nil {
 			return err
 		}
-		if err := r.installable(format, p, shipped, dir); err != nil {
+		if err := r.buildPackage(format, p, shipped, dir); err != nil {
 			return err
 		}
 	}
@@ -124,8 +124,8 @@ func (r *release) archive(p platform, shipped []file, dir string) error {
 	})
 }
 
-// installable builds a .deb or an .rpm.
-func (r *release) installable(format string, p platform, shipped []file, dir string) error {
+// buildPackage builds a .deb or an .rpm.
+func (r *release) buildPackage(format string, p platform, shipped []file, dir string) error {
 	info := &nfpm.Info{
 		Name: "starling", Version: r.version, Platform: p.os, Arch: p.arch, MTime: r.time,
 		Description: "Leaderless, quorum-replicated key-value database", Section: "database", Priority: "optional",
@@ -140,7 +140,7 @@ func (r *release) installable(format string, p platform, shipped []file, dir str
 			Source: f.from, Destination: f.installed, Packager: f.only,
 			FileInfo: &files.ContentFileInfo{Owner: "root", Group: "root", Mode: f.mode, MTime: r.time},
 		}
-		if f.kept {
+		if f.isConfig {
 			content.Type = files.TypeConfigNoReplace
 		}
 		info.Contents = append(info.Contents, content)
@@ -165,8 +165,8 @@ func create(name string, write func(io.Writer) error) error {
 	return errors.Join(write(f), f.Close())
 }
 
-// sum writes SHA256SUMS, which sha256sum --check reads.
-func sum(dir string) error {
+// writeChecksums writes SHA256SUMS, which sha256sum --check reads.
+func writeChecksums(dir string) error {
 	packages, err := os.ReadDir(dir)
 	if err != nil {
 		return err

@@ -18,9 +18,9 @@ import (
 	"testing"
 )
 
-// here is the only platform that the tests package. Other platforms differ in the target passed to
+// testPlatforms is the only platform that the tests package. Other platforms differ in the target passed to
 // go build.
-var here = []platform{{"linux", runtime.GOARCH}}
+var testPlatforms = []platform{{"linux", runtime.GOARCH}}
 
 // packages is the directory of the built packages, and unpacked holds the contents of the .deb.
 var packages, unpacked string
@@ -47,17 +47,17 @@ func prepare() error {
 	if err != nil {
 		return err
 	}
-	if err := r.writeTo(context.Background(), packages, here); err != nil {
+	if err := r.writeTo(context.Background(), packages, testPlatforms); err != nil {
 		return err
 	}
-	if out, err := exec.Command("dpkg-deb", "--extract", made("deb"), unpacked).CombinedOutput(); err != nil {
+	if out, err := exec.Command("dpkg-deb", "--extract", packagePath("deb"), unpacked).CombinedOutput(); err != nil {
 		return fmt.Errorf("dpkg-deb: %w\n%s", err, out)
 	}
 	return nil
 }
 
-// made returns the path of the built package with the given extension.
-func made(ending string) string {
+// packagePath returns the path of the built package with the given extension.
+func packagePath(ending string) string {
 	found, err := filepath.Glob(filepath.Join(packages, "*."+ending))
 	if err != nil || len(found) != 1 {
 		panic(fmt.Sprint(ending, found, err))
@@ -65,14 +65,14 @@ func made(ending string) string {
 	return found[0]
 }
 
-// TestSameBytes checks that rebuilding the packages produces identical bytes.
-func TestSameBytes(t *testing.T) {
+// TestReproducibleBuild checks that rebuilding the packages produces identical bytes.
+func TestReproducibleBuild(t *testing.T) {
 	again := filepath.Join(t.TempDir(), "again")
 	r, err := newRelease(t.Context(), "1.2.0-rc1")
 	if err != nil {
 		t.Fatal(err)
 	}
-	if err := r.writeTo(t.Context(), again, here); err != nil {
+	if err := r.writeTo(t.Context(), again, testPlatforms); err != nil {
 		t.Fatal(err)
 	}
 	sums := func(dir string) string {
@@ -92,8 +92,8 @@ func TestSameBytes(t *testing.T) {
 	}
 }
 
-// TestPackagesHoldTheSame checks that the .deb, the .rpm and the tarball contain the same files.
-func TestPackagesHoldTheSame(t *testing.T) {
+// TestPackageContentsMatch checks that the .deb, the .rpm and the tarball contain the same files.
+func TestPackageContentsMatch(t *testing.T) {
 	want := map[string]string{}
 	if err := filepath.WalkDir(unpacked, func(path string, e fs.DirEntry, err error) error {
 		if err != nil || e.IsDir() {
@@ -116,7 +116,7 @@ func TestPackagesHoldTheSame(t *testing.T) {
 	}
 
 	archived := map[string]bool{}
-	for _, sum := range inArchive(t) {
+	for _, sum := range tarballDigests(t) {
 		archived[sum] = true
 	}
 	for name, sum := range want {
@@ -126,9 +126,9 @@ func TestPackagesHoldTheSame(t *testing.T) {
 	}
 
 	rpm, env := rpm(t)
-	said(t, env, filepath.Join(filepath.Dir(rpm), "rpmkeys"), "--checksig", "--nosignature", made("rpm"))
+	mustRun(t, env, filepath.Join(filepath.Dir(rpm), "rpmkeys"), "--checksig", "--nosignature", packagePath("rpm"))
 	got := map[string]string{}
-	for line := range strings.Lines(said(t, env, rpm, "-qp", "--queryformat", `[%{FILENAMES} %{FILEDIGESTS}\n]`, made("rpm"))) {
+	for line := range strings.Lines(mustRun(t, env, rpm, "-qp", "--queryformat", `[%{FILENAMES} %{FILEDIGESTS}\n]`, packagePath("rpm"))) {
 		name, sum, _ := strings.Cut(strings.TrimSpace(line), " ")
 		got[strings.Replace(name, "/site-functions/", "/vendor-completions/", 1)] = sum // zsh paths differ
 	}
@@ -139,10 +139,10 @@ func TestPackagesHoldTheSame(t *testing.T) {
 
 func digest(content []byte) string { return fmt.Sprintf("%x", sha256.Sum256(content)) }
 
-// inArchive returns the digests of the files in the tarball, by name.
-func inArchive(t *testing.T) map[string]string {
+// tarballDigests returns the digests of the files in the tarball, by name.
+func tarballDigests(t *testing.T) map[string]string {
 	t.Helper()
-	f, err := os.Open(made("tar.gz"))
+	f, err := os.Open(packagePath("tar.gz"))
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -173,18 +173,18 @@ func rpm(t *testing.T) (path string, env []string) {
 	if path, err := exec.LookPath("rpm"); err == nil {
 		return path, nil
 	}
-	return fetched(t, "usr/bin/rpm", "rpm", "rpm-common", "librpm9", "librpmio9", "librpmbuild9", "librpmsign9", "liblua5.3-0", "libpopt0")
+	return fetchDebianProgram(t, "usr/bin/rpm", "rpm", "rpm-common", "librpm9", "librpmio9", "librpmbuild9", "librpmsign9", "liblua5.3-0", "libpopt0")
 }
 
 // TestEditedSettingsAreKept checks that dpkg and rpm preserve edits to the configuration files.
 func TestEditedSettingsAreKept(t *testing.T) {
 	const files = "/etc/starling/backup.env\n/etc/starling/starling.yaml\n"
-	if got := said(t, nil, "dpkg-deb", "--info", made("deb"), "conffiles"); got != files {
+	if got := mustRun(t, nil, "dpkg-deb", "--info", packagePath("deb"), "conffiles"); got != files {
 		t.Errorf("the .deb keeps %q", got)
 	}
 	rpm, env := rpm(t)
 	kept := ""
-	for line := range strings.Lines(said(t, env, rpm, "-qp", "--queryformat", `[%{FILENAMES} %{FILEFLAGS:fflags}\n]`, made("rpm"))) {
+	for line := range strings.Lines(mustRun(t, env, rpm, "-qp", "--queryformat", `[%{FILENAMES} %{FILEFLAGS:fflags}\n]`, packagePath("rpm"))) {
 		if name, flags, _ := strings.Cut(strings.TrimSpace(line), " "); strings.Contains(flags, "c") && strings.Contains(flags, "n") {
 			kept += name + "\n"
 		}
@@ -194,9 +194,9 @@ func TestEditedSettingsAreKept(t *testing.T) {
 	}
 }
 
-// TestNothingUnfinishedIsLeft checks that a canceled build leaves no files behind, and that an
+// TestFailedBuildLeavesNoFiles checks that a canceled build leaves no files behind, and that an
 // existing output directory is rejected.
-func TestNothingUnfinishedIsLeft(t *testing.T) {
+func TestFailedBuildLeavesNoFiles(t *testing.T) {
 	r, err := newRelease(t.Context(), "1.2.0")
 	if err != nil {
 		t.Fatal(err)
@@ -204,13 +204,13 @@ func TestNothingUnfinishedIsLeft(t *testing.T) {
 	ctx, interrupt := context.WithCancel(t.Context())
 	interrupt()
 	dir := t.TempDir()
-	if err := r.writeTo(ctx, filepath.Join(dir, "1.2.0"), here); !errors.Is(err, context.Canceled) {
+	if err := r.writeTo(ctx, filepath.Join(dir, "1.2.0"), testPlatforms); !errors.Is(err, context.Canceled) {
 		t.Error(err)
 	}
 	if left, err := os.ReadDir(dir); err != nil || len(left) > 0 {
 		t.Errorf("left %v, %v", left, err)
 	}
-	if err := r.writeTo(t.Context(), dir, here); err == nil || !strings.Contains(err.Error(), "already exists: remove it") {
+	if err := r.writeTo(t.Context(), dir, testPlatforms); err == nil || !strings.Contains(err.Error(), "already exists: remove it") {
 		t.Error(err)
 	}
 }

@@ -33,7 +33,7 @@ func TestTimers(t *testing.T) {
 			args = append(args, path)
 		}
 	}
-	if complaints := said(t, env, analyze, args...); complaints != "" {
+	if complaints := mustRun(t, env, analyze, args...); complaints != "" {
 		t.Error(complaints)
 	}
 }
@@ -73,7 +73,7 @@ func TestTimerCommands(t *testing.T) {
 	}
 	binary, dir := filepath.Join(unpacked, "usr/bin/starling"), t.TempDir()
 	archive, key := filepath.Join(dir, "backup archive"), filepath.Join(dir, "key")
-	said(t, nil, binary, "backup", "init", archive, "--key", key)
+	mustRun(t, nil, binary, "backup", "init", archive, "--key", key)
 	node := startNode(t, spawn.Options{
 		Nodes: 1, Name: "timers", Binary: binary, Dir: dir, Args: []string{"--archive", archive, "--archive-key", key},
 	})
@@ -81,7 +81,7 @@ func TestTimerCommands(t *testing.T) {
 	for _, args := range [][]string{
 		{"health", "--wait", "1m"}, {"backup", "enable"}, {"bucket", "create", "carts"}, {"set", "k", "v", "-b", "carts"},
 	} {
-		said(t, []string{"STARLING_ADDR=" + node.Client}, binary, args...)
+		mustRun(t, []string{"STARLING_ADDR=" + node.Client}, binary, args...)
 	}
 
 	for _, job := range []struct{ name, output string }{

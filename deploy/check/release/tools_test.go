@@ -8,8 +8,8 @@ import (
 	"testing"
 )
 
-// said runs a command that must succeed and returns its combined output.
-func said(t *testing.T, env []string, name string, args ...string) string {
+// mustRun runs a command that must succeed and returns its combined output.
+func mustRun(t *testing.T, env []string, name string, args ...string) string {
 	t.Helper()
 	cmd := exec.CommandContext(t.Context(), name, args...)
 	cmd.Env = append(os.Environ(), env...)
@@ -20,9 +20,9 @@ func said(t *testing.T, env []string, name string, args ...string) string {
 	return string(out)
 }
 
-// fetched extracts a program from Debian packages without installing them. It returns the program's
+// fetchDebianProgram extracts a program from Debian packages without installing them. It returns the program's
 // path and the environment that it needs.
-func fetched(t *testing.T, program string, packages ...string) (path string, env []string) {
+func fetchDebianProgram(t *testing.T, program string, packages ...string) (path string, env []string) {
 	t.Helper()
 	if _, err := exec.LookPath("apt-get"); err != nil {
 		t.Skipf("%s is not in PATH, and there is no apt-get to fetch it", program)

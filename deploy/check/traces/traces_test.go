@@ -41,8 +41,8 @@ func (r *receiver) Export(_ context.Context, in *collector.ExportTraceServiceReq
 	return &collector.ExportTraceServiceResponse{}, nil
 }
 
-// of returns the span names in caller's trace, and whether any of the spans is a child of caller.
-func (r *receiver) of(caller trace.SpanContext) (names []string, ours bool) {
+// spanNames returns the span names in caller's trace, and whether any of the spans is a child of caller.
+func (r *receiver) spanNames(caller trace.SpanContext) (names []string, ours bool) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	id, span := caller.TraceID(), caller.SpanID()
@@ -91,7 +91,7 @@ func TestTraces(t *testing.T) {
 		}
 		want, _, _ := strings.Cut(name, ",")
 		for began := time.Now(); ; time.Sleep(20 * time.Millisecond) {
-			names, ours := got.of(traced)
+			names, ours := got.spanNames(traced)
 			replicas := slices.ContainsFunc(names, func(n string) bool { return strings.HasPrefix(n, "write n") })
 			if ours && slices.Contains(names, want) && (replicas || strings.HasPrefix(name, "get")) {
 				break
@@ -100,7 +100,7 @@ func TestTraces(t *testing.T) {
 				t.Fatalf("%s: the trace has %q, ours: %v", name, names, ours)
 			}
 		}
-		if names, _ := got.of(silent); len(names) > 0 {
+		if names, _ := got.spanNames(silent); len(names) > 0 {
 			t.Errorf("%s: a caller that is not sampled has %q", name, names)
 		}
 	}

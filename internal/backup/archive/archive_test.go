@@ -194,9 +194,9 @@ func TestNames(t *testing.T) {
 	}
 }
 
-// TestPacked checks ContainedInPacks on the objects of two processes, some of which were merged
+// TestContainedInPacks checks ContainedInPacks on the objects of two processes, some of which were merged
 // into packs.
-func TestPacked(t *testing.T) {
+func TestContainedInPacks(t *testing.T) {
 	name := func(process, number, with uint64) Name {
 		return Name{Kind: KindLog, Process: process, Number: number, NumEarlierMerged: with}
 	}

@@ -9,9 +9,9 @@ import (
 	"time"
 )
 
-// TestPackedMatchesDefinition compares ContainedInPacks with a quadratic search, on packs that
+// TestContainedInPacksMatchesDefinition compares ContainedInPacks with a quadratic search, on packs that
 // overlap and nest.
-func TestPackedMatchesDefinition(t *testing.T) {
+func TestContainedInPacksMatchesDefinition(t *testing.T) {
 	r := rand.New(rand.NewPCG(1, 2))
 	for range 2000 {
 		names := make([]Name, r.IntN(12))

@@ -10,8 +10,8 @@ import (
 	"github.com/starling-db/starling/test/memarchive"
 )
 
-// changedKeys returns the values in the log segments that a node archived after second since.
-func changedKeys(t *testing.T, p *memarchive.Backend, node byte, since int) (out []string) {
+// changedValues returns the values in the log segments that a node archived after second since.
+func changedValues(t *testing.T, p *memarchive.Backend, node byte, since int) (out []string) {
 	t.Helper()
 	must(t, ForEachChange(t.Context(), p.Store(), key, [16]byte{node}, 7, second(since), func(i archive.Item) error {
 		s, err := causal.DecodeState(slices.Clone(i.State))
@@ -28,13 +28,13 @@ func changedKeys(t *testing.T, p *memarchive.Backend, node byte, since int) (out
 func TestChanges(t *testing.T) {
 	p := memarchive.New()
 	var want [30]string
-	for _, w := range []*writer{{t: t, place: p, node: 1, process: 5}, {t: t, place: p, node: 1, process: 3}, {t: t, place: p, node: 2, process: 4}} {
+	for _, w := range []*writer{{t: t, backend: p, node: 1, process: 5}, {t: t, backend: p, node: 1, process: 3}, {t: t, backend: p, node: 2, process: 4}} {
 		first := map[uint64]int{5: 0, 3: 15, 4: 0}[w.process] // the second process has the lower number
 		for n := first; n < first+15; n += 3 {
 			slicesOf := map[archive.Segment][]write{}
 			for second := n; second < n+3; second++ {
 				value := string(rune('a'+second)) + string(rune('0'+w.process))
-				slicesOf[slice(second, second+1)] = []write{{leaf: uint16(second) << 11, value: value, at: in(second)}}
+				slicesOf[segmentBetween(second, second+1)] = []write{{leaf: uint16(second) << 11, value: value, at: withinSecond(second)}}
 				if w.node == 1 {
 					want[second] = value
 				}
@@ -43,15 +43,15 @@ func TestChanges(t *testing.T) {
 		}
 	}
 	for since := range want {
-		got := changedKeys(t, p, 1, since)
+		got := changedValues(t, p, 1, since)
 		if slices.Sort(got); !slices.Equal(got, want[since:]) {
 			t.Errorf("behind second %d: %q, want %q", since, got, want[since:])
 		}
 	}
-	if got := changedKeys(t, p, 1, len(want)); len(got) > 0 {
+	if got := changedValues(t, p, 1, len(want)); len(got) > 0 {
 		t.Errorf("behind the last second: %q", got)
 	}
-	if got := changedKeys(t, p, 9, 0); len(got) > 0 {
+	if got := changedValues(t, p, 9, 0); len(got) > 0 {
 		t.Errorf("of a node that has written nothing: %q", got)
 	}
 	stop := errors.New("enough")

@@ -14,12 +14,12 @@ import (
 // withDamagedFullBackup returns an archive with two full backups, and the name of the newer, damaged one.
 func withDamagedFullBackup(t *testing.T) (*History, string) {
 	place := memarchive.New()
-	w := &writer{t: t, place: place, node: 1, process: 11}
-	w.log(second(9), second(9), map[archive.Segment][]write{slice(4, 5): {{1, "new", in(4)}}, slice(8, 9): {{1, "newer", in(8)}}})
+	w := &writer{t: t, backend: place, node: 1, process: 11}
+	w.log(second(9), second(9), map[archive.Segment][]write{segmentBetween(4, 5): {{1, "new", withinSecond(4)}}, segmentBetween(8, 9): {{1, "newer", withinSecond(8)}}})
 	w.fullBackup(archive.Range{LastLeaf: archive.NumLeaves - 1, LowWatermark: second(3), End: second(4)},
-		write{1, "kept", in(0)})
+		write{1, "kept", withinSecond(0)})
 	w.fullBackup(archive.Range{LastLeaf: archive.NumLeaves - 1, LowWatermark: second(7), End: second(8)},
-		write{1, "new", in(4)})
+		write{1, "new", withinSecond(4)})
 	name := place.Names()[1]
 	place.Change(name, func(b []byte) []byte { return b[:20] })
 	return read(t, place), name
@@ -36,7 +36,7 @@ func TestOlderFullBackupReplacesDamagedOne(t *testing.T) {
 // The log lacks restored items, so a full backup from before a restore is no substitute.
 func TestNoFallbackAcrossRestore(t *testing.T) {
 	h, name := withDamagedFullBackup(t)
-	_, err := h.PlanCut(t.Context(), Bucket{ID: 7, Created: in(0), RestoreStartedAt: in(6)}, second(9), second(0))
+	_, err := h.PlanCut(t.Context(), Bucket{ID: 7, Created: withinSecond(0), RestoreStartedAt: withinSecond(6)}, second(9), second(0))
 	if !errors.Is(err, ErrNotRestorable) || !strings.Contains(err.Error(), name) {
 		t.Errorf("%v, want a refusal that names %s", err, name)
 	}

@@ -35,7 +35,7 @@ func cluster(t *testing.T, seconds, join, leave int) *memarchive.Backend {
 			if w.node == 3 && s == leave {
 				continue
 			}
-			w.place, w.number = place, w.number+1
+			w.backend, w.number = place, w.number+1
 			name := archive.Name{
 				Kind: archive.KindLog, Node: [16]byte{w.node}, Process: w.process, Number: w.number, From: second(s), End: second(s + 1),
 			}
@@ -72,7 +72,7 @@ func TestGaps(t *testing.T) {
 			}
 			h := read(t, place)
 			for at := 1; second(at) <= h.Frontier; at++ {
-				_, err := h.PlanCut(t.Context(), Bucket{ID: 7, Created: in(0)}, second(at), second(0))
+				_, err := h.PlanCut(t.Context(), Bucket{ID: 7, Created: withinSecond(0)}, second(at), second(0))
 				incomplete, refused := errors.AsType[*IncompleteError](err)
 				if refused != (at > c.lastGood) || refused && !strings.Contains(err.Error(), c.named) {
 					t.Fatalf("at %d: %v", at, err)
@@ -99,7 +99,7 @@ func TestReadingRevealsAMissingLog(t *testing.T) {
 			place.Change(text, func([]byte) []byte { return nil })
 		}
 	}
-	cut, err := read(t, place).PlanCut(t.Context(), Bucket{ID: 7, Created: in(0)}, second(39), second(0))
+	cut, err := read(t, place).PlanCut(t.Context(), Bucket{ID: 7, Created: withinSecond(0)}, second(39), second(0))
 	if err == nil {
 		err = cut.ForEachItem(t.Context(), func([]byte, causal.State) error { return nil })
 	}
@@ -133,7 +133,7 @@ func TestListingRace(t *testing.T) {
 	}
 	h, err := FromListing(t.Context(), place.Store(), key, names, archive.AllTime)
 	must(t, err)
-	if _, err := h.PlanCut(t.Context(), Bucket{ID: 7, Created: in(0)}, h.Frontier, second(0)); err != nil ||
+	if _, err := h.PlanCut(t.Context(), Bucket{ID: 7, Created: withinSecond(0)}, h.Frontier, second(0)); err != nil ||
 		h.Frontier != second(14) {
 		t.Errorf("at %v: %v", h.Frontier, err)
 	}
@@ -146,23 +146,23 @@ func TestPartialMemberLists(t *testing.T) {
 		head := archive.LogHeader{Frontier: second(4), ArchivedUntil: second(5), MembersTruncated: true}
 		head.Members = []archive.MemberProgress{{Node: [16]byte{(node+1)%20 + 1}, ArchivedUntil: second(5)}}
 		name := archive.Name{Kind: archive.KindLog, Node: [16]byte{node + 1}, Process: uint64(node), Number: 1, From: second(0), End: second(5)}
-		(&writer{t: t, place: place}).seal(name, head.Append(nil), nil, nil)
+		(&writer{t: t, backend: place}).seal(name, head.Append(nil), nil, nil)
 	}
 	h := read(t, place)
-	if _, err := values(t, h, second(4), in(0), second(0)); err != nil || h.Frontier != second(4) {
+	if _, err := values(t, h, second(4), withinSecond(0), second(0)); err != nil || h.Frontier != second(4) {
 		t.Errorf("the frontier is %v: %v", h.Frontier, err)
 	}
 	place.Change(place.Names()[6], func([]byte) []byte { return nil })
-	if _, err := values(t, read(t, place), second(4), in(0), second(0)); !strings.Contains(fmt.Sprint(err), "log/07") {
+	if _, err := values(t, read(t, place), second(4), withinSecond(0), second(0)); !strings.Contains(fmt.Sprint(err), "log/07") {
 		t.Error(err)
 	}
 }
 
 func TestWriteToSuccessorRevealsMissingMetadata(t *testing.T) {
-	w := &writer{t: t, place: memarchive.New(), node: 1, process: 11}
-	w.log(second(9), second(9), map[archive.Segment][]write{slice(0, 9): {{1, "in bucket 7", in(4)}}})
+	w := &writer{t: t, backend: memarchive.New(), node: 1, process: 11}
+	w.log(second(9), second(9), map[archive.Segment][]write{segmentBetween(0, 9): {{1, "in bucket 7", withinSecond(4)}}})
 	for at, want := range map[int]error{4: nil, 5: ErrNotRestorable} {
-		cut, err := read(t, w.place).PlanCut(t.Context(), Bucket{ID: 6, Created: in(0), SuccessorID: 7}, second(at),
+		cut, err := read(t, w.backend).PlanCut(t.Context(), Bucket{ID: 6, Created: withinSecond(0), SuccessorID: 7}, second(at),
 			second(0))
 		must(t, err)
 		err = cut.ForEachItem(t.Context(), func([]byte,
@@ -177,13 +177,13 @@ func TestWriteToSuccessorRevealsMissingMetadata(t *testing.T) {
 
 // A partial cut uses the readable blocks of a damaged full backup if there is no other.
 func TestPartialCutSalvagesAFullBackup(t *testing.T) {
-	w := &writer{t: t, place: memarchive.New(), node: 1, process: 11}
-	w.log(second(9), second(9), map[archive.Segment][]write{slice(6, 7): {{2, "logged", in(6)}}})
+	w := &writer{t: t, backend: memarchive.New(), node: 1, process: 11}
+	w.log(second(9), second(9), map[archive.Segment][]write{segmentBetween(6, 7): {{2, "logged", withinSecond(6)}}})
 	w.fullBackup(archive.Range{LastLeaf: archive.NumLeaves - 1, LowWatermark: second(3), End: second(4)},
-		write{1, "readable", in(-5)}, write{60000, strings.Repeat("x", 2<<20), in(-5)}, write{60001, "lost", in(-5)})
-	name := w.place.Names()[0]
-	w.place.Change(name, func(b []byte) []byte { return b[:len(b)-1] })
-	cut, err := read(t, w.place).PlanPartialCut(t.Context(), Bucket{ID: 7, Created: in(-9)}, second(9), second(0))
+		write{1, "readable", withinSecond(-5)}, write{60000, strings.Repeat("x", 2<<20), withinSecond(-5)}, write{60001, "lost", withinSecond(-5)})
+	name := w.backend.Names()[0]
+	w.backend.Change(name, func(b []byte) []byte { return b[:len(b)-1] })
+	cut, err := read(t, w.backend).PlanPartialCut(t.Context(), Bucket{ID: 7, Created: withinSecond(-9)}, second(9), second(0))
 	must(t, err)
 	var readable, logged atomic.Bool
 	cut, err = cut.ReadWithFallback(t.Context(), func(c *Cut) error {
@@ -205,7 +205,7 @@ func TestPartialCutSalvagesAFullBackup(t *testing.T) {
 // A node can be a member before the first sampled header that names it, and be omitted in between
 // because it is down.
 func TestMissingLogOfANodeThatWasDown(t *testing.T) {
-	w := &writer{t: t, place: memarchive.New(), node: 1, process: 1}
+	w := &writer{t: t, backend: memarchive.New(), node: 1, process: 1}
 	for s := range 40 {
 		w.members = []archive.MemberProgress{{Node: [16]byte{1}, ArchivedUntil: second(s)}}
 		if s >= 5 && s < 10 || s >= 30 {
@@ -214,8 +214,8 @@ func TestMissingLogOfANodeThatWasDown(t *testing.T) {
 		w.log(second(s), second(s+1), nil)
 	}
 	// The name of the metadata adds the header of second 20 to the sample.
-	w.place.Change(archive.MetadataName{At: second(20), Fingerprint: 1}.String(), func([]byte) []byte { return []byte("unread") })
-	cut, err := read(t, w.place).PlanCut(t.Context(), Bucket{ID: 7, Created: in(0)}, second(15), second(0))
+	w.backend.Change(archive.MetadataName{At: second(20), Fingerprint: 1}.String(), func([]byte) []byte { return []byte("unread") })
+	cut, err := read(t, w.backend).PlanCut(t.Context(), Bucket{ID: 7, Created: withinSecond(0)}, second(15), second(0))
 	if err == nil {
 		err = cut.ForEachItem(t.Context(), func([]byte, causal.State) error { return nil })
 	}

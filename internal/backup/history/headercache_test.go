@@ -13,7 +13,7 @@ import (
 func TestSampledHeadersAreReadOnce(t *testing.T) {
 	w := newWorkload(t, uniformMix(3))
 	w.writeLog(22, 200, 20, false)
-	s := w.place.Store()
+	s := w.backend.Store()
 	var counted memarchive.Overrides
 	var seen sync.Map
 	counted.Read = func(ctx context.Context, name string, from, size int64) (io.ReadCloser, error) {

@@ -25,8 +25,8 @@ var key = archive.Key{1}
 // second returns the HLC boundary just before second n, counted from 2026-05-04 12:00 UTC.
 func second(n int) causal.HLC { return archive.BoundaryBefore(time.Unix(1777896000+int64(n), 0)) }
 
-// in returns a timestamp within second n.
-func in(n int) causal.HLC { return second(n) + 1000 }
+// withinSecond returns a timestamp within second n.
+func withinSecond(n int) causal.HLC { return second(n) + 1000 }
 
 func must(t testing.TB, err error) {
 	t.Helper()
@@ -51,7 +51,7 @@ func (w write) item() archive.Item {
 // writer writes the objects of one process.
 type writer struct {
 	t       testing.TB
-	place   *memarchive.Backend
+	backend *memarchive.Backend
 	node    byte
 	process uint64
 	number  uint64
@@ -62,7 +62,7 @@ func (w *writer) seal(name archive.Name, about []byte, sizes []int, blocks io.Re
 	w.t.Helper()
 	object, size, err := key.Seal(name.String(), rand.NewChaCha8([32]byte{}), about, archive.Blocks{Sizes: sizes, Bytes: blocks})
 	must(w.t, err)
-	must(w.t, w.place.Store().Create(w.t.Context(), name.String(), object, size))
+	must(w.t, w.backend.Store().Create(w.t.Context(), name.String(), object, size))
 }
 
 // log writes a log object that contains the given segments and their writes.
@@ -90,14 +90,14 @@ func (w *writer) log(frontier, archived causal.HLC, slicesOf map[archive.Segment
 		l.Segments, sizes = append(l.Segments, s), append(sizes, p.BlockSizes...)
 		name.From, name.End = min(name.From, s.From), max(name.End, s.End)
 	}
-	name.From = min(name.From, w.reached())
+	name.From = min(name.From, w.lastLogEnd())
 	w.seal(name, l.Append(nil), sizes, &blocks)
 }
 
-// reached returns where the log of the writer's node ends, which is where its next object starts.
-func (w *writer) reached() causal.HLC {
+// lastLogEnd returns where the log of the writer's node ends, which is where its next object starts.
+func (w *writer) lastLogEnd() causal.HLC {
 	end := second(0)
-	for _, text := range w.place.Names() {
+	for _, text := range w.backend.Names() {
 		if n, ok := archive.ParseName(text); ok && n.Kind == archive.KindLog && n.Node == [16]byte{w.node} {
 			end = max(end, n.End)
 		}
@@ -151,7 +151,7 @@ func read(t testing.TB, p *memarchive.Backend) *History {
 	return h
 }
 
-func slice(from, end int) archive.Segment {
+func segmentBetween(from, end int) archive.Segment {
 	return archive.Segment{From: second(from), End: second(end)}
 }
 
@@ -159,8 +159,8 @@ func TestCutContainsAllEarlierWrites(t *testing.T) {
 	place := memarchive.New()
 	both := []archive.MemberProgress{{Node: [16]byte{1}}, {Node: [16]byte{2}}}
 	a, b := &writer{t, place, 1, 11, 0, both}, &writer{t, place, 2, 22, 0, both}
-	a.log(0, second(2), map[archive.Segment][]write{slice(0, 1): {{1, "one", in(0)}}, slice(1, 2): {{1, "two", in(1)}, {9000, "far", in(1)}}})
-	b.log(second(1), second(3), map[archive.Segment][]write{slice(0, 3): {{2, "early", in(0)}, {3, "late", in(2)}}})
+	a.log(0, second(2), map[archive.Segment][]write{segmentBetween(0, 1): {{1, "one", withinSecond(0)}}, segmentBetween(1, 2): {{1, "two", withinSecond(1)}, {9000, "far", withinSecond(1)}}})
+	b.log(second(1), second(3), map[archive.Segment][]write{segmentBetween(0, 3): {{2, "early", withinSecond(0)}, {3, "late", withinSecond(2)}}})
 	h := read(t, place)
 	if h.Frontier != second(2) {
 		t.Errorf("the frontier is %v", h.Frontier)
@@ -184,7 +184,7 @@ func TestMissingObjectIsDetected(t *testing.T) {
 	place := memarchive.New()
 	w := &writer{t, place, 1, 11, 0, nil}
 	for n := range 4 {
-		w.log(second(n), second(n+1), map[archive.Segment][]write{slice(n, n+1): {{1, fmt.Sprint(n), in(n)}}})
+		w.log(second(n), second(n+1), map[archive.Segment][]write{segmentBetween(n, n+1): {{1, fmt.Sprint(n), withinSecond(n)}}})
 	}
 	place.Change(place.Names()[1], func([]byte) []byte { return nil })
 	h := read(t, place)
@@ -202,13 +202,13 @@ func TestFullBackupSupersedesLogBeforeWatermark(t *testing.T) {
 	place := memarchive.New()
 	w := &writer{t, place, 1, 11, 0, nil}
 	w.log(second(9), second(9), map[archive.Segment][]write{
-		slice(0, 1): {{1, "replaced", in(0)}, {40000, "gone", in(0)}}, slice(4, 5): {{1, "new", in(4)}}, slice(8, 9): {{1, "newer", in(8)}},
+		segmentBetween(0, 1): {{1, "replaced", withinSecond(0)}, {40000, "gone", withinSecond(0)}}, segmentBetween(4, 5): {{1, "new", withinSecond(4)}}, segmentBetween(8, 9): {{1, "newer", withinSecond(8)}},
 	})
 	w.fullBackup(archive.Range{FirstLeaf: 0, LastLeaf: 4095, LowWatermark: second(3), End: second(5)},
-		write{1, "kept", in(0)}, write{1, "new", in(4)})
+		write{1, "kept", withinSecond(0)}, write{1, "new", withinSecond(4)})
 	w.fullBackup(archive.Range{FirstLeaf: 36864, LastLeaf: 40959, LowWatermark: second(3), End: second(6)})
 	w.fullBackup(archive.Range{FirstLeaf: 0, LastLeaf: 4095, LowWatermark: second(7), End: second(8)},
-		write{1, "later", in(0)})
+		write{1, "later", withinSecond(0)})
 	h := read(t, place)
 	for at, want := range map[int]map[uint16][]string{
 		4: {1: {"replaced"}, 40000: {"gone"}}, 5: {1: {"kept", "new", "new"}, 40000: {"gone"}}, 6: {1: {"kept", "new", "new"}}, 9: {1: {"later", "newer"}},
@@ -254,19 +254,19 @@ func TestInexact(t *testing.T) {
 		want   map[int]int       // 0: exact
 	}{
 		"nobody knows":           {nil, map[int]int{1: 0, 2: 5, 4: 5, 5: 0, 6: 0}},
-		"the others have it":     {[]archive.Segment{slice(1, 2), slice(2, 3)}, map[int]int{1: 0, 2: 0, 3: 0, 4: 5, 5: 0}},
-		"it is covered by a gap": {[]archive.Segment{slice(1, 3)}, map[int]int{1: 0, 2: 5, 3: 0}},
+		"the others have it":     {[]archive.Segment{segmentBetween(1, 2), segmentBetween(2, 3)}, map[int]int{1: 0, 2: 0, 3: 0, 4: 5, 5: 0}},
+		"it is covered by a gap": {[]archive.Segment{segmentBetween(1, 3)}, map[int]int{1: 0, 2: 5, 3: 0}},
 	} {
 		place := memarchive.New()
 		a, b := &writer{t, place, 1, 11, 0, nil}, &writer{t, place, 2, 22, 0, nil}
 		ended, next := &writer{t, place, 3, 33, 0, nil}, &writer{t, place, 3, 34, 0, nil}
-		ended.log(0, second(1), map[archive.Segment][]write{slice(0, 1): {{1, "x", in(0)}}})
-		next.log(0, second(6), map[archive.Segment][]write{slice(1, 5): {{1, "y", in(3)}}, slice(5, 6): {{1, "z", in(5)}}})
+		ended.log(0, second(1), map[archive.Segment][]write{segmentBetween(0, 1): {{1, "x", withinSecond(0)}}})
+		next.log(0, second(6), map[archive.Segment][]write{segmentBetween(1, 5): {{1, "y", withinSecond(3)}}, segmentBetween(5, 6): {{1, "z", withinSecond(5)}}})
 		for _, w := range []*writer{a, b} {
-			all := map[archive.Segment][]write{slice(0, 6): nil}
+			all := map[archive.Segment][]write{segmentBetween(0, 6): nil}
 			for _, s := range c.covers {
 				s.Process = 33
-				all[s] = []write{{1, "y", in(1)}}
+				all[s] = []write{{1, "y", withinSecond(1)}}
 			}
 			w.log(second(6), second(6), all)
 		}
@@ -325,7 +325,7 @@ func TestObjectsWithEqualEnds(t *testing.T) {
 	place := memarchive.New()
 	a := &writer{t, place, 1, 11, 0, []archive.MemberProgress{{Node: [16]byte{1}}}}
 	for n := range 20 {
-		a.log(second(n/5), second(3), map[archive.Segment][]write{slice(2, 3): {{1, "one", in(2)}}})
+		a.log(second(n/5), second(3), map[archive.Segment][]write{segmentBetween(2, 3): {{1, "one", withinSecond(2)}}})
 	}
 	h := read(t, place)
 	if _, err := h.PlanLogOnlyCut(t.Context(), Bucket{ID: 7}, second(2), second(3)); err != nil {

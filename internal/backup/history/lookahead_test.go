@@ -11,15 +11,15 @@ import (
 
 // A rejection after the cut is read from the original log objects if their pack is damaged.
 func TestRejectionsAreReadDespiteADamagedPack(t *testing.T) {
-	ballot := func(n int) causal.Ballot { return causal.Ballot{Number: uint64(in(n)), Actor: 1} }
+	ballot := func(n int) causal.Ballot { return causal.Ballot{Number: uint64(withinSecond(n)), Actor: 1} }
 	put := func(on causal.State, n int, value string) causal.State {
-		w := causal.Write{RequestID: linearID(t, in(n)), Value: []byte(value)}
-		return causal.ApplyRegisterWrite(on, causal.Dot{Actor: 1, HLC: in(n)}, w, 0).WithBallot(ballot(n))
+		w := causal.Write{RequestID: requestIDAt(t, withinSecond(n)), Value: []byte(value)}
+		return causal.ApplyRegisterWrite(on, causal.Dot{Actor: 1, HLC: withinSecond(n)}, w, 0).WithBallot(ballot(n))
 	}
 	first := put(causal.State{}, 1, "first")
 	rival := put(first, 8, "rival")
-	rejection := causal.RecordRejection(rival, causal.Dot{Actor: 1, HLC: in(9)}, linearID(t, in(4))).WithBallot(ballot(9))
-	w := &writer{t: t, place: memarchive.New(), node: 1, process: 1}
+	rejection := causal.RecordRejection(rival, causal.Dot{Actor: 1, HLC: withinSecond(9)}, requestIDAt(t, withinSecond(4))).WithBallot(ballot(9))
+	w := &writer{t: t, backend: memarchive.New(), node: 1, process: 1}
 	for _, s := range []causal.State{first, put(first, 4, "rejected"), put(first, 7, "other"), rival, rejection} {
 		w.logState(t, s)
 	}
@@ -29,9 +29,9 @@ func TestRejectionsAreReadDespiteADamagedPack(t *testing.T) {
 	pack := archive.Name{Kind: archive.KindLog, Node: [16]byte{1}, Process: 1, Number: 5, NumEarlierMerged: 1,
 		From: second(8), End: second(10)}
 	w.seal(pack, head.Append(nil), p.BlockSizes, blocks)
-	w.place.Change(pack.String(), func(b []byte) []byte { return b[:len(b)-1] })
+	w.backend.Change(pack.String(), func(b []byte) []byte { return b[:len(b)-1] })
 
-	cut, err := read(t, w.place).PlanCut(t.Context(), Bucket{ID: 7, Created: in(0), Linearizable: true},
+	cut, err := read(t, w.backend).PlanCut(t.Context(), Bucket{ID: 7, Created: withinSecond(0), Linearizable: true},
 		second(7), second(0))
 	must(t, err)
 	var mu sync.Mutex

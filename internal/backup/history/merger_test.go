@@ -17,8 +17,8 @@ import (
 func TestTouchOlderThanFullBackup(t *testing.T) {
 	place := memarchive.New()
 	w := &writer{t, place, 1, 11, 0, nil}
-	kept, deleted := write{1, "kept", in(0)}, write{2, "deleted", in(0)}
-	w.log(0, second(3), map[archive.Segment][]write{slice(0, 3): {kept, deleted}})
+	kept, deleted := write{1, "kept", withinSecond(0)}, write{2, "deleted", withinSecond(0)}
+	w.log(0, second(3), map[archive.Segment][]write{segmentBetween(0, 3): {kept, deleted}})
 	w.fullBackup(archive.Range{LastLeaf: 1<<16 - 1, LowWatermark: second(2), End: second(3)}, kept)
 
 	var blocks bytes.Buffer
@@ -28,12 +28,12 @@ func TestTouchOlderThanFullBackup(t *testing.T) {
 		item := x.item()
 		s, err := causal.DecodeState(item.State)
 		must(t, err)
-		s, _ = causal.Touch(s, nil, in(3), 0)
+		s, _ = causal.Touch(s, nil, withinSecond(3), 0)
 		item.State = causal.AppendState(nil, s)
 		must(t, p.Add(item))
 	}
 	must(t, p.End())
-	s := slice(3, 4)
+	s := segmentBetween(3, 4)
 	s.BlockCounts, s.Process = p.BlockCounts, w.process
 	log := archive.LogHeader{Frontier: s.End, ArchivedUntil: s.End, Segments: []archive.Segment{s}}
 	name := archive.Name{
@@ -41,7 +41,7 @@ func TestTouchOlderThanFullBackup(t *testing.T) {
 	}
 	w.seal(name, log.Append(nil), p.BlockSizes, &blocks)
 
-	for at, touched := range map[int]causal.HLC{3: 0, 4: in(3)} {
+	for at, touched := range map[int]causal.HLC{3: 0, 4: withinSecond(3)} {
 		cut, err := read(t, place).PlanCut(t.Context(), Bucket{ID: 7, Created: second(0) + 1}, second(at), second(0))
 		must(t, err)
 		var mu sync.Mutex

@@ -12,15 +12,15 @@ import (
 
 // TestReadingRevealsAnOverflow checks that a cut fails on an overflow that planning did not sample.
 func TestReadingRevealsAnOverflow(t *testing.T) {
-	w := &writer{t: t, place: memarchive.New(), node: 1, process: 1}
+	w := &writer{t: t, backend: memarchive.New(), node: 1, process: 1}
 	for i := range 5 {
-		s := slice(i, i+1)
+		s := segmentBetween(i, i+1)
 		if i == 2 {
 			s.Process = archive.OverflowProcess
 		}
-		w.log(s.End, s.End, map[archive.Segment][]write{s: {{1, "value", in(i)}}})
+		w.log(s.End, s.End, map[archive.Segment][]write{s: {{1, "value", withinSecond(i)}}})
 	}
-	cut, err := read(t, w.place).PlanCut(t.Context(), Bucket{ID: 7, Created: in(0)}, second(5), second(0))
+	cut, err := read(t, w.backend).PlanCut(t.Context(), Bucket{ID: 7, Created: withinSecond(0)}, second(5), second(0))
 	must(t, err)
 	err = cut.ForEachItem(t.Context(), func([]byte, causal.State) error { return nil })
 	if !errors.Is(err, ErrNotRestorable) || !strings.Contains(err.Error(), "spool overflowed") {

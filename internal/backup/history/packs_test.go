@@ -26,7 +26,7 @@ func writeHour(t testing.TB, seconds int, size uint64) *memarchive.Backend {
 			var p archive.Packer
 			must(t, p.Begin(&blocks))
 			for i := range 50 {
-				must(t, p.Add(write{uint16(i * 1300), string(make([]byte, 500+rng.IntN(500))), in(s)}.item()))
+				must(t, p.Add(write{uint16(i * 1300), string(make([]byte, 500+rng.IntN(500))), withinSecond(s)}.item()))
 			}
 			must(t, p.End())
 			l.Segments, sizes = append(l.Segments,
@@ -34,7 +34,7 @@ func writeHour(t testing.TB, seconds int, size uint64) *memarchive.Backend {
 				append(sizes, p.BlockSizes...)
 		}
 		n.Number, n.From, n.End = n.Number+size, second(from), second(from+seconds)
-		(&writer{t: t, place: place}).seal(n, l.Append(nil), sizes, &blocks)
+		(&writer{t: t, backend: place}).seal(n, l.Append(nil), sizes, &blocks)
 	}
 	return place
 }
@@ -71,14 +71,14 @@ func BenchmarkHour(b *testing.B) {
 // contain.
 func TestPacksReplaceOriginals(t *testing.T) {
 	place := memarchive.New()
-	w := &writer{t: t, place: place, node: 1, process: 11}
-	w.log(0, second(1), map[archive.Segment][]write{slice(0, 1): {{1, "one", in(0)}}})
-	w.log(0, second(2), map[archive.Segment][]write{slice(1, 2): {{1, "two", in(1)}}})
+	w := &writer{t: t, backend: place, node: 1, process: 11}
+	w.log(0, second(1), map[archive.Segment][]write{segmentBetween(0, 1): {{1, "one", withinSecond(0)}}})
+	w.log(0, second(2), map[archive.Segment][]write{segmentBetween(1, 2): {{1, "two", withinSecond(1)}}})
 	singles := place.Names()
 	var blocks bytes.Buffer
 	l := archive.LogHeader{Frontier: second(2), ArchivedUntil: second(2)}
 	var sizes []int
-	for i, x := range []write{{1, "one", in(0)}, {1, "two", in(1)}} {
+	for i, x := range []write{{1, "one", withinSecond(0)}, {1, "two", withinSecond(1)}} {
 		var p archive.Packer
 		must(t, p.Begin(&blocks))
 		must(t, p.Add(x.item()))

@@ -10,8 +10,8 @@ import (
 	"github.com/starling-db/starling/test/memarchive"
 )
 
-// linearID returns a request ID with the given timestamp.
-func linearID(t *testing.T, at causal.HLC) causal.RequestID {
+// requestIDAt returns a request ID with the given timestamp.
+func requestIDAt(t *testing.T, at causal.HLC) causal.RequestID {
 	id, err := causal.NewRequestID(at.Millis(), bytes.NewReader(bytes.Repeat([]byte{1}, 16)))
 	must(t, err)
 	return id
@@ -37,7 +37,7 @@ func (w *writer) logState(t *testing.T, s causal.State) {
 	l.Segments = []archive.Segment{{From: from, End: end, Process: w.process, BlockCounts: p.BlockCounts}}
 	name := archive.Name{
 		Kind: archive.KindLog, Node: [16]byte{w.node}, Process: w.process, Number: w.number,
-		From: min(from, w.reached()), End: end,
+		From: min(from, w.lastLogEnd()), End: end,
 	}
 	w.seal(name, l.Append(nil), p.BlockSizes, blocks)
 }
@@ -56,14 +56,14 @@ func (w *writer) fullBackupState(t *testing.T, s causal.State) {
 }
 
 func TestCutOmitsRejectedProposals(t *testing.T) {
-	ballot := func(n int) causal.Ballot { return causal.Ballot{Number: uint64(in(n)), Actor: 1} }
+	ballot := func(n int) causal.Ballot { return causal.Ballot{Number: uint64(withinSecond(n)), Actor: 1} }
 	put := func(on causal.State, n int, value string) causal.State {
-		w := causal.Write{RequestID: linearID(t, in(n)), Value: []byte(value)}
-		return causal.ApplyRegisterWrite(on, causal.Dot{Actor: 1, HLC: in(n)}, w, 0).WithBallot(ballot(n))
+		w := causal.Write{RequestID: requestIDAt(t, withinSecond(n)), Value: []byte(value)}
+		return causal.ApplyRegisterWrite(on, causal.Dot{Actor: 1, HLC: withinSecond(n)}, w, 0).WithBallot(ballot(n))
 	}
 	// refuse returns a state that records, at second n, the rejection of the write from second 4.
 	refuse := func(on causal.State, n int) causal.State {
-		return causal.RecordRejection(on, causal.Dot{Actor: 1, HLC: in(n)}, linearID(t, in(4))).WithBallot(ballot(n))
+		return causal.RecordRejection(on, causal.Dot{Actor: 1, HLC: withinSecond(n)}, requestIDAt(t, withinSecond(4))).WithBallot(ballot(n))
 	}
 	var none causal.State
 	first := put(none, 1, "first")
@@ -91,16 +91,16 @@ func TestCutOmitsRejectedProposals(t *testing.T) {
 		"the log lacks the predecessor": {log: states{proposal, refuse(first, 9)}, want: "first"},
 	} {
 		t.Run(name, func(t *testing.T) {
-			w := &writer{t: t, place: memarchive.New(), node: 1, process: 1}
+			w := &writer{t: t, backend: memarchive.New(), node: 1, process: 1}
 			if len(c.base.Versions) > 0 {
 				w.fullBackupState(t, c.base)
 			}
 			for _, s := range c.log {
 				w.logState(t, s)
 			}
-			h, err := Read(t.Context(), w.place.Store(), key)
+			h, err := Read(t.Context(), w.backend.Store(), key)
 			must(t, err)
-			cut, err := h.PlanCut(t.Context(), Bucket{ID: 7, Created: in(0), Linearizable: true}, second(7), second(0))
+			cut, err := h.PlanCut(t.Context(), Bucket{ID: 7, Created: withinSecond(0), Linearizable: true}, second(7), second(0))
 			must(t, err)
 			var mu sync.Mutex
 			var item Merger
@@ -123,19 +123,19 @@ func TestCutOmitsRejectedProposals(t *testing.T) {
 
 // TestCutOfTransactionalItem checks the state at second 7 if a write of second 4 is rejected later.
 func TestCutOfTransactionalItem(t *testing.T) {
-	dot := func(n int) causal.Dot { return causal.Dot{Actor: 1, HLC: in(n)} }
+	dot := func(n int) causal.Dot { return causal.Dot{Actor: 1, HLC: withinSecond(n)} }
 	at := func(n int, s causal.State) causal.State {
-		return s.WithBallot(causal.Ballot{Number: uint64(in(n)), Actor: 1})
+		return s.WithBallot(causal.Ballot{Number: uint64(withinSecond(n)), Actor: 1})
 	}
 	put := func(s causal.State, n int) causal.State {
-		return at(n, causal.ApplyRegisterWrite(s, dot(n), causal.Write{RequestID: linearID(t, in(n))}, 0))
+		return at(n, causal.ApplyRegisterWrite(s, dot(n), causal.Write{RequestID: requestIDAt(t, withinSecond(n))}, 0))
 	}
 	lock := func(s causal.State, n int) causal.State {
-		return at(n, causal.AcquireLock(s, dot(n), &causal.Lock{Attempt: linearID(t, in(n)), Pending: &causal.PendingWrite{}}))
+		return at(n, causal.AcquireLock(s, dot(n), &causal.Lock{Attempt: requestIDAt(t, withinSecond(n)), Pending: &causal.PendingWrite{}}))
 	}
 	transact := func(s causal.State, n int) causal.State { return causal.ApplyLock(lock(s, n), dot(n)) }
 	reject := func(s causal.State) causal.State {
-		return at(10, causal.RecordRejection(s, dot(10), linearID(t, in(4))))
+		return at(10, causal.RecordRejection(s, dot(10), requestIDAt(t, withinSecond(4))))
 	}
 	first := put(causal.State{}, 1)
 	type states = []causal.State
@@ -151,13 +151,13 @@ func TestCutOfTransactionalItem(t *testing.T) {
 		"a write hides the transaction": {log: states{put(first, 4), reject(put(transact(first, 8), 9))}, later: true},
 	} {
 		t.Run(name, func(t *testing.T) {
-			w := &writer{t: t, place: memarchive.New(), node: 1, process: 1}
+			w := &writer{t: t, backend: memarchive.New(), node: 1, process: 1}
 			for _, s := range c.log {
 				w.logState(t, s)
 			}
-			h, err := Read(t.Context(), w.place.Store(), key)
+			h, err := Read(t.Context(), w.backend.Store(), key)
 			must(t, err)
-			cut, err := h.PlanCut(t.Context(), Bucket{ID: 7, Created: in(0), Linearizable: true}, second(7), second(0))
+			cut, err := h.PlanCut(t.Context(), Bucket{ID: 7, Created: withinSecond(0), Linearizable: true}, second(7), second(0))
 			must(t, err)
 			var mu sync.Mutex
 			var item Merger

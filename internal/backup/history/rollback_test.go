@@ -24,9 +24,9 @@ type restart struct {
 }
 
 func (r restart) write(t *testing.T) *memarchive.Backend {
-	w := &writer{t: t, place: memarchive.New()}
+	w := &writer{t: t, backend: memarchive.New()}
 	document := archive.MetadataName{At: second(0), Fingerprint: 1}
-	w.place.Change(document.String(), func([]byte) []byte { return []byte("unread") })
+	w.backend.Change(document.String(), func([]byte) []byte { return []byte("unread") })
 	put := func(process uint64, number, with, from, end int, peer int, segments ...archive.Segment) {
 		node := byte(process / 10)
 		head := archive.LogHeader{Frontier: second(max(min(end, peer), 1) - 1), ArchivedUntil: second(end),
@@ -81,7 +81,7 @@ func (r restart) write(t *testing.T) *memarchive.Backend {
 		put(11, 40, 39, 0, 40, 39)
 		put(22, len(all), len(all)-1, r.disk, 40, 39, all...)
 	}
-	return w.place
+	return w.backend
 }
 
 func TestRollbackDoesNotHideAMissingTail(t *testing.T) {

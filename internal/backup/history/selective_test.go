@@ -39,13 +39,13 @@ func uniformMix(n int) mix {
 // workload writes the archive of one node, and records the expected contents of each bucket.
 type workload struct {
 	writer
-	rng  *rand.Rand
-	mix  mix
-	sums map[uint64][]uint32 // checksum of each value, in the order written
+	rng       *rand.Rand
+	mix       mix
+	checksums map[uint64][]uint32 // checksum of each value, in the order written
 }
 
 func newWorkload(t testing.TB, m mix) *workload {
-	return &workload{writer{t: t, place: memarchive.New()}, rand.New(rand.NewPCG(1, 2)), m, make(map[uint64][]uint32)}
+	return &workload{writer{t: t, backend: memarchive.New()}, rand.New(rand.NewPCG(1, 2)), m, make(map[uint64][]uint32)}
 }
 
 // item returns a new item with a JSON value of about 200 bytes.
@@ -54,7 +54,7 @@ func (w *workload) item(token uint64, at causal.HLC) archive.Item {
 	value := fmt.Appendf(nil, `{"id":%d,"customer":"%016x","status":"shipped","currency":"EUR","total":%d,`+
 		`"address":{"street":"%d Station Road","city":"Springfield"},"session":"%016x%016x"}`,
 		w.rng.Uint32(), w.rng.Uint64(), w.rng.IntN(1e5), w.rng.IntN(200), w.rng.Uint64(), w.rng.Uint64())
-	w.sums[bucket] = append(w.sums[bucket], crc32.ChecksumIEEE(value))
+	w.checksums[bucket] = append(w.checksums[bucket], crc32.ChecksumIEEE(value))
 	v := causal.Version{Dot: causal.Dot{Actor: 1, HLC: at}, Value: value}
 	binary.BigEndian.PutUint64(v.RequestID[8:], w.rng.Uint64())
 	k := fmt.Appendf(binary.BigEndian.AppendUint64(nil, token), "order:%d", w.rng.Uint32())
@@ -75,7 +75,7 @@ func (w *workload) writeLog(seconds, rate, perObject int, restart bool) {
 		slice := archive.Segment{From: second(end - 1), End: second(end), Process: 1}
 		_, err := s.Write(slice, func(add func(archive.Item) error) error {
 			for range rate {
-				must(w.t, add(w.item(w.rng.Uint64(), in(end-1))))
+				must(w.t, add(w.item(w.rng.Uint64(), withinSecond(end-1))))
 			}
 			return nil
 		})
@@ -96,8 +96,8 @@ func (w *workload) writeLog(seconds, rate, perObject int, restart bool) {
 	}
 }
 
-// writeBase archives a full backup of 256 partitions, and a log without changes.
-func (w *workload) writeBase(perPartition int) {
+// writeFullBackup archives a full backup of 256 partitions, and a log without changes.
+func (w *workload) writeFullBackup(perPartition int) {
 	var p archive.Packer
 	var packed bytes.Buffer
 	var base archive.FullBackupHeader
@@ -105,7 +105,7 @@ func (w *workload) writeBase(perPartition int) {
 	for partition := range uint64(256) {
 		before := len(p.BlockSizes)
 		for range perPartition {
-			must(w.t, p.Add(w.item(partition<<56|w.rng.Uint64()>>8, in(0))))
+			must(w.t, p.Add(w.item(partition<<56|w.rng.Uint64()>>8, withinSecond(0))))
 		}
 		must(w.t, p.End())
 		first := uint16(partition << 8)
@@ -113,7 +113,7 @@ func (w *workload) writeBase(perPartition int) {
 			archive.Range{FirstLeaf: first, LastLeaf: first + 255, LowWatermark: second(1), End: second(1),
 				NumBlocks: len(p.BlockSizes) - before})
 	}
-	for bucket := range w.sums {
+	for bucket := range w.checksums {
 		base.Buckets = append(base.Buckets, bucket)
 	}
 	about, sizes, blocks := archive.EncodeIndexedFullBackup(base,
@@ -142,7 +142,7 @@ func (m *meter) wrap(s *store.Store) *store.Store {
 }
 
 func (w *workload) size() (total int64) {
-	for entry, err := range w.place.Store().List(w.t.Context(), "", "") {
+	for entry, err := range w.backend.Store().List(w.t.Context(), "", "") {
 		must(w.t, err)
 		total += entry.Size
 	}
@@ -153,7 +153,7 @@ func (w *workload) size() (total int64) {
 func (w *workload) restore(bucket uint64) *meter {
 	w.t.Helper()
 	m := new(meter)
-	h, err := Read(w.t.Context(), m.wrap(w.place.Store()), key)
+	h, err := Read(w.t.Context(), m.wrap(w.backend.Store()), key)
 	must(w.t, err)
 	cut, err := h.PlanCut(w.t.Context(), Bucket{ID: bucket, Created: second(0) + 1}, h.Frontier, second(0))
 	must(w.t, err)
@@ -162,11 +162,11 @@ func (w *workload) restore(bucket uint64) *meter {
 		got.Add(uint64(crc32.ChecksumIEEE(s.Versions[0].Value)))
 		return nil
 	}))
-	for _, sum := range w.sums[bucket] {
+	for _, sum := range w.checksums[bucket] {
 		want.Add(uint64(sum))
 	}
-	if got.Load() != want.Load() || len(w.sums[bucket]) == 0 {
-		w.t.Errorf("bucket %d was not restored to its %d values", bucket, len(w.sums[bucket]))
+	if got.Load() != want.Load() || len(w.checksums[bucket]) == 0 {
+		w.t.Errorf("bucket %d was not restored to its %d values", bucket, len(w.checksums[bucket]))
 	}
 	return m
 }
@@ -179,7 +179,7 @@ func TestSmallBucketReadsLittle(t *testing.T) {
 		write    func(*workload)
 		requests int64
 	}{
-		{"full backup", func(w *workload) { w.writeBase(200) }, 256 + 8},
+		{"full backup", func(w *workload) { w.writeFullBackup(200) }, 256 + 8},
 		{"log objects", func(w *workload) { w.writeLog(60, 300, 2, false) }, 30 * 4},
 		{"pack", func(w *workload) { w.writeLog(602, 300, 600, false) }, 12},
 		{"pack after a restart", func(w *workload) { w.writeLog(62, 300, 60, true) }, 70},
@@ -222,7 +222,7 @@ func TestSmallBucketLeavesABusyLane(t *testing.T) {
 	var p archive.Packer
 	must(t, p.Begin(io.Discard))
 	for range rate {
-		must(t, p.Add(w.item(w.rng.Uint64(), in(0))))
+		must(t, p.Add(w.item(w.rng.Uint64(), withinSecond(0))))
 	}
 	must(t, p.End())
 	for _, c := range p.Contents {
@@ -251,9 +251,9 @@ func TestChangesKeepTheirOrderInAPack(t *testing.T) {
 		return uint64(rng.IntN(buckets))
 	})
 	w.writeLog(seconds, rate, seconds, false)
-	for bucket, want := range w.sums {
+	for bucket, want := range w.checksums {
 		var got []uint32
-		must(t, ForEachChange(t.Context(), w.place.Store(), key, [16]byte{}, bucket, second(0),
+		must(t, ForEachChange(t.Context(), w.backend.Store(), key, [16]byte{}, bucket, second(0),
 			func(i archive.Item) error {
 				s, err := causal.DecodeState(i.State)
 				got = append(got, crc32.ChecksumIEEE(s.Versions[0].Value))
@@ -269,18 +269,18 @@ func TestChangesKeepTheirOrderInAPack(t *testing.T) {
 func TestTimeWithinAPack(t *testing.T) {
 	w := newWorkload(t, uniformMix(3))
 	w.writeLog(20, 200, 20, false)
-	h := read(t, w.place)
+	h := read(t, w.backend)
 	log, _, err := h.openLog(t.Context(), h.logs[0])
 	if must(t, err); len(log.Segments) <= 20 {
 		t.Fatalf("the pack has only %d header entries, so it has no stripes", len(log.Segments))
 	}
 	var restored atomic.Int64
 	later := 0
-	for bucket := range w.sums {
+	for bucket := range w.checksums {
 		cut, err := h.PlanCut(t.Context(), Bucket{ID: bucket, Created: second(0) + 1}, second(7), second(0))
 		must(t, err)
 		must(t, cut.ForEachItem(t.Context(), func([]byte, causal.State) error { restored.Add(1); return nil }))
-		must(t, ForEachChange(t.Context(), w.place.Store(), key, [16]byte{}, bucket, second(7),
+		must(t, ForEachChange(t.Context(), w.backend.Store(), key, [16]byte{}, bucket, second(7),
 			func(archive.Item) error { later++; return nil }))
 	}
 	if restored.Load() != 7*200 || later != 13*200 {

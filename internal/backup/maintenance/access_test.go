@@ -23,9 +23,9 @@ func accessWorld(t *testing.T, ticks ...int) (w *world, names []string) {
 	return w, names
 }
 
-// openRecording opens an archive whose cluster metadata refers to the given access copies,
+// openWithAccessCopies opens an archive whose cluster metadata refers to the given access copies,
 // round-robin.
-func (w *world) openRecording(m *memory, names []string) *Archive {
+func (w *world) openWithAccessCopies(m *faultyStore, names []string) *Archive {
 	a := w.open(m)
 	next := make(chan string, len(names))
 	for _, name := range names {
@@ -51,13 +51,13 @@ func wantProblems(t *testing.T, a *Archive, want ...string) {
 
 func TestVerifyAndCopyReportAccessCopies(t *testing.T) {
 	w, names := accessWorld(t, 10, 20, 30)
-	a := w.openRecording(w.memory, names[2:])
+	a := w.openWithAccessCopies(w.memory, names[2:])
 	wantProblems(t, a)
 	w.memory.Change(folder+"/"+names[0], func(b []byte) []byte { return b[:len(b)-1] })
 	w.memory.Change(folder+"/"+names[2], func([]byte) []byte { return nil })
 	wantProblems(t, a, names[0], names[2]+" is missing")
 
-	place := newMemory()
+	place := newFaultyStore()
 	to, err := a.OpenCopy(t.Context(), place.store())
 	must(t, err)
 	copied, err := a.Copy(t.Context(), to, folder)
@@ -75,7 +75,7 @@ func TestVerifyAndCopyReportAccessCopies(t *testing.T) {
 func TestPruneKeepsNeededAccessCopies(t *testing.T) {
 	w, names := accessWorld(t, 2, 4, 6, 58)
 	w.memory.now = at(61).Time()
-	a := w.openRecording(w.memory, names[:1])
+	a := w.openWithAccessCopies(w.memory, names[:1])
 	p, err := a.PlanPrune(t.Context(), folder, 24*time.Hour)
 	must(t, err)
 	_, err = p.Apply(t.Context())

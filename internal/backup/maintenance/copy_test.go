@@ -17,7 +17,7 @@ import (
 )
 
 // copyTo copies the archive to another store.
-func (w *world) copyTo(to *memory) (*CopyResult, error) {
+func (w *world) copyTo(to *faultyStore) (*CopyResult, error) {
 	a := w.open(w.memory)
 	other, err := a.OpenCopy(w.t.Context(), to.store())
 	if err != nil {
@@ -29,9 +29,9 @@ func (w *world) copyTo(to *memory) (*CopyResult, error) {
 
 // checkCopy checks that restores from the copy match restores from the source, and that every
 // previously restorable tick is still restorable. It returns the copy's results by tick.
-func checkCopy(t *testing.T, w *world, to *memory, before []map[string]string) []map[string]string {
+func checkCopy(t *testing.T, w *world, to *faultyStore, before []map[string]string) []map[string]string {
 	t.Helper()
-	want, got := w.restores(w.memory), w.restores(to)
+	want, got := w.restoreSampledTicks(w.memory), w.restoreSampledTicks(to)
 	for i := range got {
 		if got[i] != nil && want[i] != nil && !maps.Equal(got[i], want[i]) {
 			t.Fatalf("tick %d: the copy gives %v, want %v", i, got[i], want[i])
@@ -49,24 +49,24 @@ func TestCopiesCanBeRestored(t *testing.T) {
 	for seed := range uint64(long.Rounds(20)) {
 		w := newWorld(t, seed+100, 30)
 		rng := rand.New(rand.NewPCG(seed, 4))
-		to := newMemory()
+		to := newFaultyStore()
 		var restorable []map[string]string
 		for range 5 {
 			to.now = w.memory.now
 			for broken := true; broken; {
-				to.changes, to.breaks = 0, 1+rng.IntN(120)
+				to.changes, to.crashAtChange = 0, 1+rng.IntN(120)
 				_, err := w.copyTo(to)
-				if broken = errors.Is(err, errBroken); !broken {
+				if broken = errors.Is(err, errCrashed); !broken {
 					must(t, err)
 				}
-				to.breaks = 0
+				to.crashAtChange = 0
 				restorable = checkCopy(t, w, to, restorable)
 			}
-			if last := len(restorable) - 1 - looked; restorable[last/looked*looked] == nil {
+			if last := len(restorable) - 1 - sampleInterval; restorable[last/sampleInterval*sampleInterval] == nil {
 				t.Errorf("seed %d: of %d ticks the last ones can't be restored from the copy", seed, last)
 			}
 			for range 5 + rng.IntN(20) {
-				w.pass()
+				w.advanceTick()
 			}
 			if rng.IntN(3) == 0 {
 				_, err := prune(t.Context(), w.open(w.memory), 0)
@@ -80,7 +80,7 @@ func TestCopiesCanBeRestored(t *testing.T) {
 // object arrives, so restores cannot run without it.
 func TestCopyRecordsCoverage(t *testing.T) {
 	w := newWorld(t, 123, 60)
-	to := newMemory()
+	to := newFaultyStore()
 	to.now = w.memory.now
 	s := to.store().Sub(folder)
 	var early, lengths atomic.Int64
@@ -110,7 +110,7 @@ func TestCopyIsComplete(t *testing.T) {
 	must(t, w.open(w.memory).SetRule(t.Context(), folder,
 		NamedRule{DailyRuleName, archive.RetentionRule{Kind: archive.RetainDaily, Count: 3}}))
 	w.memory.put(folder+"/pack/of/tomorrow", []byte("what"))
-	to := newMemory()
+	to := newFaultyStore()
 	to.now = w.memory.now
 	first, err := w.copyTo(to)
 	must(t, err)
@@ -133,7 +133,7 @@ func TestCopyIsComplete(t *testing.T) {
 // restores to the times that need that object.
 func TestCopySkipsDamagedObjects(t *testing.T) {
 	w := newWorld(t, 121, 60)
-	before := w.restores(w.memory)
+	before := w.restoreSampledTicks(w.memory)
 	var name string
 	for _, n := range w.memory.Names() {
 		o, ok := archive.ParseName(strings.TrimPrefix(n, folder+"/"))
@@ -142,7 +142,7 @@ func TestCopySkipsDamagedObjects(t *testing.T) {
 		}
 	}
 	w.memory.Change(name, func(b []byte) []byte { return b[:30] })
-	to := newMemory()
+	to := newFaultyStore()
 	to.now = w.memory.now
 	for range 2 {
 		c, err := w.copyTo(to)
@@ -150,7 +150,7 @@ func TestCopySkipsDamagedObjects(t *testing.T) {
 			t.Fatalf("%+v, %v", c, err)
 		}
 		refused := 0
-		for i, got := range w.restores(to) {
+		for i, got := range w.restoreSampledTicks(to) {
 			if got != nil && !maps.Equal(got, before[i]) {
 				t.Errorf("tick %d: %v, want %v", i, got, before[i])
 			}
@@ -168,14 +168,14 @@ func TestCopySkipsDamagedObjects(t *testing.T) {
 // still writing.
 func TestCopyRestoresLostObjects(t *testing.T) {
 	w := newWorld(t, 126, 60)
-	to := newMemory()
+	to := newFaultyStore()
 	to.now = w.memory.now
 	_, err := w.copyTo(to)
 	must(t, err)
 	for range 5 {
-		w.pass()
+		w.advanceTick()
 	}
-	before := w.restores(w.memory)
+	before := w.restoreSampledTicks(w.memory)
 	names := slices.DeleteFunc(w.memory.Names(), func(n string) bool { return !strings.Contains(n, "/log/") })
 	i := 20
 	for !hasConsecutiveNeighbors(names, i) {
@@ -190,34 +190,34 @@ func TestCopyRestoresLostObjects(t *testing.T) {
 	}
 	for range 5 { // no coverage note may block restores of later uploads
 		w.memory = first
-		w.pass()
+		w.advanceTick()
 	}
-	after := w.restores(first)
+	after := w.restoreSampledTicks(first)
 	for i := range before {
 		if !maps.Equal(before[i], after[i]) {
 			t.Errorf("tick %d: %v, and it was %v", i, after[i], before[i])
 		}
 	}
-	if last := (len(after) - 3) / looked * looked; after[last] == nil {
+	if last := (len(after) - 3) / sampleInterval * sampleInterval; after[last] == nil {
 		t.Errorf("tick %d of %d can't be restored", last, len(after)-1)
 	}
 }
 
 func TestCopyToInvalidDestination(t *testing.T) {
 	w := newWorld(t, 122, 5)
-	full := newMemory()
+	full := newFaultyStore()
 	full.put("photo", []byte{})
 	if _, err := w.copyTo(full); err == nil || !strings.Contains(err.Error(), "photo") || len(full.Names()) != 1 {
 		t.Errorf("a place with other things: %v", err)
 	}
-	foreign := newMemory()
+	foreign := newFaultyStore()
 	object, size, err := archive.Key{9}.NewMarker(w)
 	must(t, err)
 	must(t, foreign.store().Create(t.Context(), archive.MarkerName, object, size))
 	if _, err := w.copyTo(foreign); !errors.Is(err, archive.ErrWrongKey) {
 		t.Errorf("an archive with another key: %v", err)
 	}
-	if _, err := Open(t.Context(), Options{Store: newMemory().store(), Key: worldKey}); !errors.Is(err, store.ErrNotFound) {
+	if _, err := Open(t.Context(), Options{Store: newFaultyStore().store(), Key: worldKey}); !errors.Is(err, store.ErrNotFound) {
 		t.Errorf("no archive: %v", err)
 	}
 }

@@ -15,16 +15,16 @@ func TestRestorePointBeforeAJoinSurvivesPrune(t *testing.T) {
 		w := newWorld(t, seed, point)
 		w.nodes = append(w.nodes, &writer{id: [16]byte{9}, process: 9, archived: at(point)})
 		for w.now < 80 {
-			w.pass()
+			w.advanceTick()
 		}
-		want, err := restored(t.Context(), w.memory, at(point))
+		want, err := restoreAt(t.Context(), w.memory, at(point))
 		must(t, err)
 		a := w.open(w.memory)
 		must(t, a.SetRule(t.Context(), folder, NamedRule{"before-join", archive.RetentionRule{Kind: archive.RetainPoint, At: at(point)}}))
 		for range 2 {
 			_, err = prune(t.Context(), a, day)
 			must(t, err)
-			if got, err := restored(t.Context(), w.memory, at(point)); err != nil || !maps.Equal(got, want) {
+			if got, err := restoreAt(t.Context(), w.memory, at(point)); err != nil || !maps.Equal(got, want) {
 				t.Errorf("seed %d: %v, %v, want %v", seed, got, err, want)
 			}
 			if r := verify(t, w, w.memory); len(r.Problems) > 0 {
@@ -37,14 +37,14 @@ func TestRestorePointBeforeAJoinSurvivesPrune(t *testing.T) {
 // A concurrent prune deletes objects after they were listed, and before they are read.
 func TestReadersTolerateAConcurrentPrune(t *testing.T) {
 	w := newWorld(t, 5, 80)
-	recent := at(w.now - looked)
-	want, err := restored(t.Context(), w.memory, recent)
+	recent := at(w.now - sampleInterval)
+	want, err := restoreAt(t.Context(), w.memory, recent)
 	must(t, err)
 	pruned := w.memory.clone()
 	_, err = prune(t.Context(), w.open(pruned), day)
 	must(t, err)
 	before, after := w.memory.all(), pruned.all()
-	racing := func() *memory {
+	racing := func() *faultyStore {
 		m := w.memory.clone()
 		apply := sync.OnceFunc(func() {
 			for name, object := range after {
@@ -65,7 +65,7 @@ func TestReadersTolerateAConcurrentPrune(t *testing.T) {
 		return m
 	}
 
-	if got, err := restored(t.Context(), racing(), recent); err != nil || !maps.Equal(got, want) {
+	if got, err := restoreAt(t.Context(), racing(), recent); err != nil || !maps.Equal(got, want) {
 		t.Errorf("restore: %v, %v, want %v", got, err, want)
 	}
 	if r, err := w.open(racing()).Survey(t.Context(), folder); err != nil || len(r.Problems) > 0 || !hasTime(r.Restorable, recent) {
@@ -74,13 +74,13 @@ func TestReadersTolerateAConcurrentPrune(t *testing.T) {
 	if r, err := w.open(racing()).Verify(t.Context(), folder, 1); err != nil || len(r.Problems) > 0 || !hasTime(r.Restorable, recent) {
 		t.Errorf("verify: %+v, %v", r, err)
 	}
-	source, to := w.open(racing()), newMemory()
+	source, to := w.open(racing()), newFaultyStore()
 	to.now = w.memory.now
 	other, err := source.OpenCopy(t.Context(), to.store())
 	must(t, err)
 	_, err = source.Copy(t.Context(), other, folder)
 	must(t, err)
-	if got, err := restored(t.Context(), to, recent); err != nil || !maps.Equal(got, want) {
+	if got, err := restoreAt(t.Context(), to, recent); err != nil || !maps.Equal(got, want) {
 		t.Errorf("restore from the copy: %v, %v, want %v", got, err, want)
 	}
 }

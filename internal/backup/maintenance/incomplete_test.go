@@ -23,7 +23,7 @@ func TestPruneCountsFromTheLastRestorableTime(t *testing.T) {
 			w.memory.remove(name)
 		}
 	}
-	before := w.restores(w.memory)
+	before := w.restoreSampledTicks(w.memory)
 	p, err := w.open(w.memory).PlanPrune(t.Context(), folder, 2*day)
 	must(t, err)
 	if p.Latest > at(50) || len(p.Problems) == 0 || len(p.UnneededLogs) == 0 {
@@ -31,7 +31,7 @@ func TestPruneCountsFromTheLastRestorableTime(t *testing.T) {
 	}
 	_, err = p.Apply(t.Context())
 	must(t, err)
-	for i, got := range w.restores(w.memory) {
+	for i, got := range w.restoreSampledTicks(w.memory) {
 		if i >= 28 && !maps.Equal(got, before[i]) || i == 40 && got == nil {
 			t.Errorf("tick %d: %v, want %v", i, got, before[i])
 		}

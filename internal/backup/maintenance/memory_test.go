@@ -11,57 +11,57 @@ import (
 	"github.com/starling-db/starling/test/memarchive"
 )
 
-// memory is an in-memory object store with fault injection.
-type memory struct {
+// faultyStore is an in-memory object store with fault injection.
+type faultyStore struct {
 	*memarchive.Backend
 	now     time.Time // the simulated current time
-	written time.Time // the modification time reported for every object
+	modTime time.Time // the modification time reported for every object
 
 	mu sync.Mutex
 	// changes counts creates and deletes. If the second field is nonzero, it simulates a crash: the
 	// change with that number and all later ones have no effect.
-	changes, breaks int
-	read            map[string]bool // names of the objects that were read
+	changes, crashAtChange int
+	read                   map[string]bool // names of the objects that were read
 }
 
-var errBroken = errors.New("the power is gone")
+var errCrashed = errors.New("the power is gone")
 
-func newMemory() *memory { return wrapped(memarchive.New()) }
+func newFaultyStore() *faultyStore { return wrapBackend(memarchive.New()) }
 
-func wrapped(p *memarchive.Backend) *memory {
-	m := &memory{Backend: p, read: make(map[string]bool)}
-	p.Fail(m.note)
+func wrapBackend(p *memarchive.Backend) *faultyStore {
+	m := &faultyStore{Backend: p, read: make(map[string]bool)}
+	p.Fail(m.intercept)
 	return m
 }
 
-func (m *memory) note(operation, name string) error {
+func (m *faultyStore) intercept(operation, name string) error {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	switch operation {
 	case "read":
 		m.read[name] = true
 	case "create", "delete":
-		if m.changes++; m.breaks > 0 && m.changes >= m.breaks {
-			return errBroken
+		if m.changes++; m.crashAtChange > 0 && m.changes >= m.crashAtChange {
+			return errCrashed
 		}
 	}
 	return nil
 }
 
 // clone returns an independent copy of m.
-func (m *memory) clone() *memory {
-	c := wrapped(m.Clone())
+func (m *faultyStore) clone() *faultyStore {
+	c := wrapBackend(m.Clone())
 	c.now = m.now
 	return c
 }
 
 // store returns a Store whose listings include modification times.
-func (m *memory) store() *store.Store {
+func (m *faultyStore) store() *store.Store {
 	var s memarchive.Overrides
 	s.List = func(ctx context.Context, prefix, after string) iter.Seq2[store.Entry, error] {
 		return func(yield func(store.Entry, error) bool) {
 			for e, err := range m.List(ctx, prefix, after) {
-				if e.ModTime = m.written; !yield(e, err) {
+				if e.ModTime = m.modTime; !yield(e, err) {
 					return
 				}
 			}
@@ -71,14 +71,14 @@ func (m *memory) store() *store.Store {
 }
 
 // put creates or overwrites an object.
-func (m *memory) put(name string, object []byte) {
+func (m *faultyStore) put(name string, object []byte) {
 	m.Change(name, func([]byte) []byte { return object })
 }
 
-func (m *memory) remove(name string) { m.put(name, nil) }
+func (m *faultyStore) remove(name string) { m.put(name, nil) }
 
 // all returns the contents of all objects by name.
-func (m *memory) all() map[string]string {
+func (m *faultyStore) all() map[string]string {
 	out := make(map[string]string)
 	for _, name := range m.Names() {
 		m.Change(name, func(b []byte) []byte {

@@ -29,7 +29,7 @@ type retentionPolicy struct {
 func randomPolicy(w *world, rng *rand.Rand) (out retentionPolicy) {
 	out.retention = time.Duration(rng.IntN(6)) * day
 	for range rng.IntN(3) {
-		out.points = append(out.points, (w.now/4+rng.IntN(w.now/2))/looked*looked)
+		out.points = append(out.points, (w.now/4+rng.IntN(w.now/2))/sampleInterval*sampleInterval)
 	}
 	out.days = rng.IntN(2) * rng.IntN(8)
 	return out
@@ -90,23 +90,23 @@ func TestPrunePreservesRetainedTimes(t *testing.T) {
 		w := newWorld(t, seed, 100)
 		rng := rand.New(rand.NewPCG(seed, 2))
 		wish := randomPolicy(w, rng).setRules(t, w.open(w.memory))
-		before := w.restores(w.memory)
+		before := w.restoreSampledTicks(w.memory)
 		broken := w.memory.clone()
 		plan, err := w.open(broken).PlanPrune(t.Context(), folder, wish.retention)
 		must(t, err)
 		all := len(plan.UnneededFullBackups) + len(plan.UnneededLogs) + len(plan.UnneededMetadata)
 		deleted += all
 		for range 2 {
-			broken.changes, broken.breaks = 0, 1+rng.IntN(all+1)
-			if _, err := prune(t.Context(), w.open(broken), wish.retention); !errors.Is(err, errBroken) && broken.changes >= broken.breaks {
+			broken.changes, broken.crashAtChange = 0, 1+rng.IntN(all+1)
+			if _, err := prune(t.Context(), w.open(broken), wish.retention); !errors.Is(err, errCrashed) && broken.changes >= broken.crashAtChange {
 				t.Errorf("a prune that broke says %v", err)
 			}
-			broken.breaks = 0
-			compare(t, fmt.Sprintf("seed %d, broken", seed), wish, before, w.restores(broken))
+			broken.crashAtChange = 0
+			compare(t, fmt.Sprintf("seed %d, broken", seed), wish, before, w.restoreSampledTicks(broken))
 		}
 		_, err = prune(t.Context(), w.open(broken), wish.retention)
 		must(t, err)
-		compare(t, fmt.Sprintf("seed %d, in the end", seed), wish, before, w.restores(broken))
+		compare(t, fmt.Sprintf("seed %d, in the end", seed), wish, before, w.restoreSampledTicks(broken))
 		again, err := w.open(broken).PlanPrune(t.Context(), folder, wish.retention)
 		if err != nil || len(again.UnneededFullBackups)+len(again.UnneededLogs)+len(again.UnneededMetadata) > 0 {
 			t.Errorf("seed %d: a second prune finds %d, %d, %d more, %v", seed, len(again.UnneededFullBackups),
@@ -123,19 +123,19 @@ func TestPruneWithACrashAtEachDelete(t *testing.T) {
 	long.Test(t)
 	w := newWorld(t, 3, 50)
 	wish := retentionPolicy{retention: day, points: []int{12}}.setRules(t, w.open(w.memory))
-	before := w.restores(w.memory)
+	before := w.restoreSampledTicks(w.memory)
 	for at := 1; ; at++ {
 		m := w.memory.clone()
-		m.breaks = at
+		m.crashAtChange = at
 		_, err := prune(t.Context(), w.open(m), wish.retention)
-		compare(t, fmt.Sprintf("change %d", at), wish, before, w.restores(m))
+		compare(t, fmt.Sprintf("change %d", at), wish, before, w.restoreSampledTicks(m))
 		if err == nil {
 			if at < 15 {
 				t.Errorf("only %d changes", at-1)
 			}
 			return
 		}
-		if !errors.Is(err, errBroken) {
+		if !errors.Is(err, errCrashed) {
 			t.Fatal(err)
 		}
 	}
@@ -150,7 +150,7 @@ func TestPruneDeletesUnneededObjects(t *testing.T) {
 	w.memory.read = make(map[string]bool)
 	for i := range w.now + 1 {
 		if at(i) >= p.RetainedFrom {
-			if _, err := restored(t.Context(), w.memory, at(i)); err != nil &&
+			if _, err := restoreAt(t.Context(), w.memory, at(i)); err != nil &&
 				!errors.Is(err, history.ErrNotRestorable) {
 				t.Fatal(err)
 			}
@@ -185,7 +185,7 @@ func TestPruneSparesTheLastDay(t *testing.T) {
 		}
 	}
 	// Recently uploaded objects are kept, regardless of the time range that they cover.
-	w.memory.written = w.memory.now.Add(-time.Hour)
+	w.memory.modTime = w.memory.now.Add(-time.Hour)
 	if p, err := w.open(w.memory).PlanPrune(t.Context(), folder, 0); err != nil ||
 		len(p.UnneededFullBackups)+len(p.UnneededLogs)+len(p.UnneededMetadata) > 0 {
 		t.Errorf("%+v, %v", p, err)
@@ -215,7 +215,7 @@ func TestPruneKeepsNewestFullBackups(t *testing.T) {
 		b, err := o.FullBackupHeader()
 		must(t, err)
 		for _, r := range b.Ranges {
-			if column := int(r.FirstLeaf) * columns / archive.NumLeaves; n.End > newest[column].End {
+			if column := int(r.FirstLeaf) * numTokenRanges / archive.NumLeaves; n.End > newest[column].End {
 				newest[column] = n
 			}
 		}
@@ -224,38 +224,38 @@ func TestPruneKeepsNewestFullBackups(t *testing.T) {
 	if err != nil || len(p.UnneededFullBackups) == 0 {
 		t.Errorf("%d bases are deleted, %v", len(p.UnneededFullBackups), err)
 	}
-	for column := range columns {
+	for column := range numTokenRanges {
 		if !slices.Contains(w.memory.Names(), folder+"/"+newest[column].String()) {
 			t.Errorf("the newest base of column %d is gone: %s", column, newest[column])
 		}
 	}
 }
 
-// TestPruneOfAnArchiveThatEnded checks that an archive that no longer receives uploads keeps its
+// TestPruneOfInactiveArchive checks that an archive that no longer receives uploads keeps its
 // last retention period indefinitely.
-func TestPruneOfAnArchiveThatEnded(t *testing.T) {
+func TestPruneOfInactiveArchive(t *testing.T) {
 	w := newWorld(t, 8, 100)
-	before := w.restores(w.memory)
+	before := w.restoreSampledTicks(w.memory)
 	w.memory.now = w.memory.now.Add(365 * day)
 	_, err := prune(t.Context(), w.open(w.memory), 3*day)
 	must(t, err)
-	compare(t, "a year later", retentionPolicy{retention: 3 * day}, before, w.restores(w.memory))
+	compare(t, "a year later", retentionPolicy{retention: 3 * day}, before, w.restoreSampledTicks(w.memory))
 }
 
 func TestPruneWithMissingPrerequisites(t *testing.T) {
 	w := newWorld(t, 9, 100)
-	for what, spoil := range map[string]func(m *memory, name string){
-		"no full backup": func(m *memory, name string) {
+	for what, spoil := range map[string]func(m *faultyStore, name string){
+		"no full backup": func(m *faultyStore, name string) {
 			if strings.Contains(name, "/base/") {
 				m.remove(name)
 			}
 		},
-		"the archived cluster metadata is corrupt": func(m *memory, name string) {
+		"the archived cluster metadata is corrupt": func(m *faultyStore, name string) {
 			if strings.Contains(name, "/cluster/") {
 				m.Change(name, func(b []byte) []byte { return b[:10] })
 			}
 		},
-		"does not yet cover any point in time": func(m *memory, name string) {
+		"does not yet cover any point in time": func(m *faultyStore, name string) {
 			if strings.Contains(name, "/cluster/") {
 				m.remove(name)
 			}

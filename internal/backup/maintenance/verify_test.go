@@ -17,7 +17,7 @@ func hasTime(s archive.Spans, h causal.HLC) bool {
 	return s.Contains(archive.Span{From: h.Boundary(), End: h})
 }
 
-func verify(t *testing.T, w *world, m *memory) *Report {
+func verify(t *testing.T, w *world, m *faultyStore) *Report {
 	t.Helper()
 	r, err := w.open(m).Verify(t.Context(), folder, 1)
 	must(t, err)
@@ -41,8 +41,8 @@ func TestVerifyReportsRestorableTimes(t *testing.T) {
 				r.Bytes < 100*int64(r.Objects) {
 				t.Errorf("seed %d, pruned %t: %+v", seed, pruned, r)
 			}
-			for i, got := range w.restores(w.memory) {
-				if i%looked == 0 && hasTime(r.Restorable, at(i)) != (got != nil) {
+			for i, got := range w.restoreSampledTicks(w.memory) {
+				if i%sampleInterval == 0 && hasTime(r.Restorable, at(i)) != (got != nil) {
 					t.Errorf("seed %d, pruned %t, tick %d: %v, and it says %v", seed, pruned, i, got, r.Restorable)
 				}
 			}
@@ -58,7 +58,7 @@ func TestVerifyFindsMissingObjects(t *testing.T) {
 	for seed := range uint64(rounds) {
 		w := newWorld(t, 3*seed, 80) // without packs
 		rng := rand.New(rand.NewPCG(seed, 3))
-		before := w.restores(w.memory)
+		before := w.restoreSampledTicks(w.memory)
 		m := w.memory.clone()
 		names := slices.DeleteFunc(m.Names(), func(name string) bool { return !strings.Contains(name, "/log/") })
 		// The loss of a process's last objects is not detected, so remove one from the middle.
@@ -72,8 +72,8 @@ func TestVerifyFindsMissingObjects(t *testing.T) {
 		if want := fmt.Sprintf("log/%x/%016x: log segment %d is missing", n.Node, n.Process, n.Number); len(r.Problems) != 1 || r.Problems[0].Description != want {
 			t.Fatalf("seed %d: %+v, want %q", seed, r.Problems, want)
 		}
-		for i, got := range w.restores(m) {
-			if i%looked == 0 && hasTime(r.Restorable, at(i)) && !maps.Equal(got, before[i]) {
+		for i, got := range w.restoreSampledTicks(m) {
+			if i%sampleInterval == 0 && hasTime(r.Restorable, at(i)) && !maps.Equal(got, before[i]) {
 				t.Errorf("seed %d, tick %d: %v, and it was %v", seed, i, got, before[i])
 			}
 			if hasTime(r.Problems[0].UnrestorableTimes, at(i)) {
@@ -100,7 +100,7 @@ func hasConsecutiveNeighbors(names []string, i int) bool {
 // TestVerifyFindsDamage corrupts one byte in the header or the data of one object of each kind.
 func TestVerifyFindsDamage(t *testing.T) {
 	w := newWorld(t, 90, 60)
-	before := w.restores(w.memory)
+	before := w.restoreSampledTicks(w.memory)
 	for _, kind := range []string{"/log/", "/base/", "/cluster/"} {
 		for _, head := range []bool{true, false} {
 			m := w.memory.clone()
@@ -130,8 +130,8 @@ func TestVerifyFindsDamage(t *testing.T) {
 				t.Errorf("%s, head %t: without a look at the data: %+v", kind, head, heads.Problems)
 			}
 			m.remove(name) // a restore aborts on a damaged object
-			for i, got := range w.restores(m) {
-				if i%looked == 0 && hasTime(r.Restorable, at(i)) && !maps.Equal(got, before[i]) {
+			for i, got := range w.restoreSampledTicks(m) {
+				if i%sampleInterval == 0 && hasTime(r.Restorable, at(i)) && !maps.Equal(got, before[i]) {
 					t.Errorf("%s, tick %d: %v, and it was %v", kind, i, got, before[i])
 				}
 			}

@@ -32,7 +32,7 @@ func prunedWithVersions(t *testing.T, seed uint64) (*world, *Archive) {
 	return w, a
 }
 
-func TestPrunedVersionsAreNoProblem(t *testing.T) {
+func TestPrunedVersionsAreNotReported(t *testing.T) {
 	for seed := range uint64(long.Rounds(30)) {
 		w, a := prunedWithVersions(t, seed)
 		want, err := w.open(w.memory).Verify(t.Context(), folder, 0)
@@ -59,7 +59,7 @@ func TestOlderVersionsAreUsed(t *testing.T) {
 			w, a := prunedWithVersions(t, 1)
 			before, err := a.Verify(t.Context(), folder, 0)
 			must(t, err)
-			want := w.restores(w.memory)
+			want := w.restoreSampledTicks(w.memory)
 			for name, content := range w.memory.all() {
 				if change != nil {
 					b := change([]byte(content))
@@ -80,12 +80,12 @@ func TestOlderVersionsAreUsed(t *testing.T) {
 					t.Errorf("problem: %s", p.Description)
 				}
 			}
-			second := newMemory()
+			second := newFaultyStore()
 			to, err := a.OpenCopy(t.Context(), second.store())
 			must(t, err)
 			_, err = a.Copy(t.Context(), to, folder)
 			must(t, err)
-			for i, got := range w.restores(second) {
+			for i, got := range w.restoreSampledTicks(second) {
 				if want[i] != nil && (got == nil || !maps.Equal(got, want[i])) {
 					t.Fatalf("tick %d: the copy restores %v, want %v", i, got, want[i])
 				}
@@ -105,13 +105,13 @@ func TestLockedObjectsSuffice(t *testing.T) {
 		locked[name] = until
 		return nil
 	}}.Apply(a.opts.Store)
-	const kept = 4 * looked
+	const kept = 4 * sampleInterval
 	must(t, a.SetRule(t.Context(), folder, NamedRule{"release", archive.RetentionRule{Kind: archive.RetainPoint, At: at(kept)}}))
 	p, err := a.PlanPrune(t.Context(), folder, 48*time.Hour)
 	must(t, err)
 	_, err = p.ExtendLocks(t.Context(), time.Hour)
 	must(t, err)
-	want, names := w.restores(w.memory), w.memory.Names()
+	want, names := w.restoreSampledTicks(w.memory), w.memory.Names()
 	for _, name := range names {
 		if !locked[name].Equal(w.memory.now.Add(time.Hour)) {
 			w.memory.remove(name)
@@ -120,7 +120,7 @@ func TestLockedObjectsSuffice(t *testing.T) {
 	if len(locked) == len(names) || want[kept] == nil {
 		t.Fatalf("%d of %d objects were locked; the kept time restores %v", len(locked), len(names), want[kept])
 	}
-	for i, got := range w.restores(w.memory) {
+	for i, got := range w.restoreSampledTicks(w.memory) {
 		if (i == kept || at(i) >= p.RetainedFrom) && want[i] != nil && (got == nil || !maps.Equal(got, want[i])) {
 			t.Errorf("tick %d restores %v, want %v", i, got, want[i])
 		}

@@ -50,7 +50,7 @@ func TestVersionsAreOptional(t *testing.T) {
 		if !corrupt || len(got.Problems) != len(want.Problems) || !slices.Equal(got.Restorable, want.Restorable) {
 			t.Errorf("mayList=%v: %+v, but without versions %+v", mayList, got, want)
 		}
-		to, err := a.OpenCopy(t.Context(), newMemory().store())
+		to, err := a.OpenCopy(t.Context(), newFaultyStore().store())
 		must(t, err)
 		_, err = a.Copy(t.Context(), to, folder)
 		must(t, err)

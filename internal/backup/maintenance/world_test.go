@@ -28,23 +28,23 @@ import (
 // These tests simulate a cluster that writes an archive. The simulation records every write, and so
 // serves as an oracle for restores.
 const (
-	tick    = 2 * time.Hour
-	folder  = "00112233445566778899aabbccddeeff"
-	nodes   = 3
-	keysOf  = 6 // keys per bucket
-	columns = 4 // token ranges into which full backups are split
+	tick           = 2 * time.Hour
+	folder         = "00112233445566778899aabbccddeeff"
+	nodes          = 3
+	keysPerBucket  = 6 // keys per bucket
+	numTokenRanges = 4 // token ranges into which full backups are split
 )
 
 var (
 	worldKey  = archive.Key{4, 2}
-	beginning = time.Date(2026, 5, 4, 0, 0, 0, 0, time.UTC)
+	startTime = time.Date(2026, 5, 4, 0, 0, 0, 0, time.UTC)
 )
 
 func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
 
 // at returns the segment boundary at the end of a tick.
 func at(ticks int) causal.HLC {
-	return archive.BoundaryBefore(beginning.Add(time.Duration(ticks) * tick))
+	return archive.BoundaryBefore(startTime.Add(time.Duration(ticks) * tick))
 }
 
 type write struct {
@@ -57,15 +57,15 @@ type write struct {
 type writer struct {
 	id              [16]byte
 	process, number uint64
-	bases           uint64
+	numFullBackups  uint64
 	archived        causal.HLC
-	pending         []part
+	pending         []logSegment
 	unpacked        []archive.Name // objects since the last pack; their segments are below
-	parts           []part
+	parts           []logSegment
 }
 
-// part is a log segment with its items.
-type part struct {
+// logSegment is a log segment with its items.
+type logSegment struct {
 	archive.Segment
 	items []archive.Item
 }
@@ -75,16 +75,16 @@ type world struct {
 
 	t       testing.TB
 	rng     *rand.Rand
-	memory  *memory
+	memory  *faultyStore
 	now     int // ticks
 	nodes   []*writer
 	writes  []write // in write order
 	buckets []Bucket
 	// The tick and the content of the latest cluster metadata upload.
-	document int
-	told     string
-	wide     []archive.Span // time ranges that the log cannot restore exactly
-	packs    bool
+	metadataTick int
+	lastMetadata string
+	inexactSpans []archive.Span // time ranges that the log cannot restore exactly
+	packs        bool
 }
 
 func must(t testing.TB, err error) {
@@ -96,7 +96,7 @@ func must(t testing.TB, err error) {
 
 // newWorld returns a simulation that has run for the given number of ticks.
 func newWorld(t testing.TB, seed uint64, ticks int) *world {
-	w := &world{t: t, rng: rand.New(rand.NewPCG(seed, 1)), memory: newMemory(), document: -1, packs: seed%3 > 0}
+	w := &world{t: t, rng: rand.New(rand.NewPCG(seed, 1)), memory: newFaultyStore(), metadataTick: -1, packs: seed%3 > 0}
 	for i := range nodes {
 		w.nodes = append(w.nodes, &writer{id: [16]byte{byte(i + 1)}, process: w.rng.Uint64(), archived: at(0)})
 	}
@@ -106,11 +106,11 @@ func newWorld(t testing.TB, seed uint64, ticks int) *world {
 	for id := range uint64(2) { // one of them is older than the archive
 		w.buckets = append(w.buckets, Bucket{ID: id + 1, Created: at(0).Next() - causal.HLC(1-id)*1e9, Dropped: causal.MaxHLC})
 	}
-	for key := range keysOf {
+	for key := range keysPerBucket {
 		w.write(at(0)-causal.HLC(1000-key), 1, key)
 	}
 	for range ticks {
-		w.pass()
+		w.advanceTick()
 	}
 	return w
 }
@@ -123,10 +123,10 @@ func (w *world) Read(p []byte) (int, error) {
 	return len(p), nil
 }
 
-// pass advances the simulation by one tick.
-func (w *world) pass() {
+// advanceTick advances the simulation by one tick.
+func (w *world) advanceTick() {
 	w.now++
-	w.memory.now = beginning.Add(time.Duration(w.now) * tick)
+	w.memory.now = startTime.Add(time.Duration(w.now) * tick)
 	from := len(w.writes)
 	for range w.rng.IntN(6) {
 		w.randomWrite()
@@ -144,7 +144,7 @@ func (w *world) pass() {
 			}
 		}
 		if len(keys) > 0 {
-			n.pending = append(n.pending, w.slice(at(w.now-1), n.process, keys))
+			n.pending = append(n.pending, w.newSegment(at(w.now-1), n.process, keys))
 		}
 		switch w.rng.IntN(8) {
 		case 0: // the node postpones the upload
@@ -159,7 +159,7 @@ func (w *world) pass() {
 			w.writePack(n)
 		}
 	}
-	for column := range columns {
+	for column := range numTokenRanges {
 		if w.rng.IntN(7) == 0 {
 			w.fullBackup(column)
 		}
@@ -171,7 +171,7 @@ func (w *world) randomWrite() {
 	last := w.writes[len(w.writes)-1].state.Versions[0].Dot.HLC
 	h := max(last, at(w.now-1)) + causal.HLC(1+w.rng.Uint64N(1e9))
 	if b.Created < h && h < b.Dropped {
-		w.write(h, b.ID, w.rng.IntN(keysOf))
+		w.write(h, b.ID, w.rng.IntN(keysPerBucket))
 	}
 }
 
@@ -185,10 +185,10 @@ func (w *world) write(h causal.HLC, bucket uint64, key int) {
 	w.writes = append(w.writes, write{bucket, text, causal.State{Versions: []causal.Version{v}}})
 }
 
-// slice returns a log segment with the states of the given keys at the end of the current tick.
-func (w *world) slice(from causal.HLC, process uint64, keys []write) part {
-	p := part{Segment: archive.Segment{From: from, End: at(w.now), Process: process}}
-	have := w.truth(at(w.now))
+// newSegment returns a log segment with the states of the given keys at the end of the current tick.
+func (w *world) newSegment(from causal.HLC, process uint64, keys []write) logSegment {
+	p := logSegment{Segment: archive.Segment{From: from, End: at(w.now), Process: process}}
+	have := w.statesAt(at(w.now))
 	seen := make(map[string]bool)
 	for _, k := range keys {
 		name := fmt.Sprint(k.bucket, k.key)
@@ -201,8 +201,8 @@ func (w *world) slice(from causal.HLC, process uint64, keys []write) part {
 	return p
 }
 
-// truth returns the state of every item at time h, including tombstones and dropped buckets.
-func (w *world) truth(h causal.HLC) map[uint64]map[string]causal.State {
+// statesAt returns the state of every item at time h, including tombstones and dropped buckets.
+func (w *world) statesAt(h causal.HLC) map[uint64]map[string]causal.State {
 	out := make(map[uint64]map[string]causal.State)
 	for _, o := range w.writes {
 		if o.state.Versions[0].Dot.HLC <= h {
@@ -229,13 +229,13 @@ func (w *world) crash(n, other *writer) {
 		}
 	}
 	if len(keys) > 0 {
-		n.pending = append(n.pending, w.slice(from, n.process, keys))
-		w.wide = append(w.wide, archive.Span{From: from, End: at(w.now).Boundary()})
+		n.pending = append(n.pending, w.newSegment(from, n.process, keys))
+		w.inexactSpans = append(w.inexactSpans, archive.Span{From: from, End: at(w.now).Boundary()})
 	}
 	w.upload(n)
 }
 
-func (w *world) pack(parts []part) (blocks archive.Blocks, sliced []archive.Segment) {
+func (w *world) pack(parts []logSegment) (blocks archive.Blocks, sliced []archive.Segment) {
 	var packed bytes.Buffer
 	var p archive.Packer
 	for _, s := range parts {
@@ -263,7 +263,7 @@ func (w *world) upload(n *writer) {
 
 // createLog uploads a log object with the given segments. Its header reports the node as archived
 // up to name.End.
-func (w *world) createLog(name archive.Name, parts []part) {
+func (w *world) createLog(name archive.Name, parts []logSegment) {
 	log := archive.LogHeader{Frontier: w.nodes[0].archived, ArchivedUntil: name.End}
 	for _, o := range w.nodes {
 		log.Frontier = min(log.Frontier, o.archived)
@@ -306,15 +306,15 @@ func (w *world) fullBackup(column int) {
 			b.Buckets = append(b.Buckets, bucket.ID)
 		}
 	}
-	name := archive.Name{Kind: archive.KindFullBackup, Node: n.id, Process: n.process, Number: n.bases + 1, From: causal.MaxHLC}
-	var parts []part
-	for ; column < columns; column++ {
-		r := archive.Range{FirstLeaf: uint16(column * archive.NumLeaves / columns),
-			LastLeaf: uint16((column+1)*archive.NumLeaves/columns - 1), End: at(w.now - w.rng.IntN(2))}
+	name := archive.Name{Kind: archive.KindFullBackup, Node: n.id, Process: n.process, Number: n.numFullBackups + 1, From: causal.MaxHLC}
+	var parts []logSegment
+	for ; column < numTokenRanges; column++ {
+		r := archive.Range{FirstLeaf: uint16(column * archive.NumLeaves / numTokenRanges),
+			LastLeaf: uint16((column+1)*archive.NumLeaves/numTokenRanges - 1), End: at(w.now - w.rng.IntN(2))}
 		r.LowWatermark = max(r.End-causal.HLC(w.rng.Int64N(int64(3*tick/time.Millisecond)<<16)), at(0))
 		name.From, name.End = min(name.From, r.LowWatermark), max(name.End, r.End)
-		copied := w.copied(b.Buckets, r)
-		_, sliced := w.pack([]part{copied})
+		copied := w.rangeSnapshot(b.Buckets, r)
+		_, sliced := w.pack([]logSegment{copied})
 		for _, n := range sliced[0].BlockCounts {
 			r.NumBlocks += n
 		}
@@ -326,12 +326,12 @@ func (w *world) fullBackup(column int) {
 	blocks, _ := w.pack(parts)
 	name.From = name.From.Next().Boundary()
 	w.create(name.String(), b.Append(nil), blocks)
-	n.bases++
+	n.numFullBackups++
 }
 
-// copied returns the items in r as of r.End. It omits tombstones at or below r's low watermark.
-func (w *world) copied(buckets []uint64, r archive.Range) (p part) {
-	have := w.truth(r.End)
+// rangeSnapshot returns the items in r as of r.End. It omits tombstones at or below r's low watermark.
+func (w *world) rangeSnapshot(buckets []uint64, r archive.Range) (p logSegment) {
+	have := w.statesAt(r.End)
 	for _, id := range buckets {
 		for _, key := range slices.Sorted(maps.Keys(have[id])) {
 			s := have[id][key]
@@ -364,21 +364,21 @@ func (w *world) changeBuckets() {
 	}
 	text, err := json.Marshal(told)
 	must(w.t, err)
-	if string(text) == w.told {
+	if string(text) == w.lastMetadata {
 		return
 	}
 	when := w.now - w.rng.IntN(2)
-	if when <= w.document {
+	if when <= w.metadataTick {
 		when = w.now
 	}
-	w.document, w.told = when, string(text)
+	w.metadataTick, w.lastMetadata = when, string(text)
 	w.create(archive.MetadataName{At: at(when), Fingerprint: w.rng.Uint64()}.String(), text, archive.Blocks{})
 }
 
 func parseMetadata(document []byte) (t Metadata, err error) { return t, json.Unmarshal(document, &t) }
 
 // open opens the archive in m for maintenance.
-func (w *world) open(m *memory) *Archive {
+func (w *world) open(m *faultyStore) *Archive {
 	w.t.Helper()
 	var drawing sync.Mutex
 	n := w.opened.Add(1) // each run of a command must generate distinct note names
@@ -397,9 +397,9 @@ type readerFunc func([]byte) (int, error)
 
 func (f readerFunc) Read(p []byte) (int, error) { return f(p) }
 
-// restored returns the live values by bucket and key that a restore to h yields, using the same
+// restoreAt returns the live values by bucket and key that a restore to h yields, using the same
 // steps as a node.
-func restored(ctx context.Context, m *memory, h causal.HLC) (map[string]string, error) {
+func restoreAt(ctx context.Context, m *faultyStore, h causal.HLC) (map[string]string, error) {
 	s := m.store().Sub(folder)
 	past, err := history.Read(ctx, s, worldKey)
 	if err != nil {
@@ -438,14 +438,14 @@ func restored(ctx context.Context, m *memory, h causal.HLC) (map[string]string, 
 		out["vague"] = until.String()
 	}
 	for id, from := range created {
-		if err := restoredBucket(ctx, past, history.Bucket{ID: id, Created: from}, h, out); err != nil {
+		if err := restoreBucketAt(ctx, past, history.Bucket{ID: id, Created: from}, h, out); err != nil {
 			return nil, err
 		}
 	}
 	return out, nil
 }
 
-func restoredBucket(ctx context.Context, past *history.History, b history.Bucket, h causal.HLC, out map[string]string) error {
+func restoreBucketAt(ctx context.Context, past *history.History, b history.Bucket, h causal.HLC, out map[string]string) error {
 	cut, err := past.PlanCut(ctx, b, h, at(0))
 	if err != nil {
 		return err
@@ -470,7 +470,7 @@ func restoredBucket(ctx context.Context, past *history.History, b history.Bucket
 func (w *world) expected(h causal.HLC) map[string]string {
 	var ids []uint64
 	out := make(map[string]string)
-	have := w.truth(h)
+	have := w.statesAt(h)
 	for _, b := range w.buckets {
 		if b.Created > h || b.Dropped <= h {
 			continue
@@ -486,16 +486,16 @@ func (w *world) expected(h causal.HLC) map[string]string {
 	return out
 }
 
-// looked is the interval, in ticks, at which restores are checked. Every day starts at such a tick.
-const looked = 4
+// sampleInterval is the interval, in ticks, at which restores are checked. Every day starts at such a tick.
+const sampleInterval = 4
 
-// restores returns the result of a restore to the end of each sampled tick, indexed by tick. An
+// restoreSampledTicks returns the result of a restore to the end of each sampled tick, indexed by tick. An
 // entry is nil if its tick is not sampled or not restorable.
-func (w *world) restores(m *memory) []map[string]string {
+func (w *world) restoreSampledTicks(m *faultyStore) []map[string]string {
 	w.t.Helper()
 	out := make([]map[string]string, w.now+1)
-	for i := 0; i < len(out); i += looked {
-		got, err := restored(w.t.Context(), m, at(i))
+	for i := 0; i < len(out); i += sampleInterval {
+		got, err := restoreAt(w.t.Context(), m, at(i))
 		if err != nil && !errors.Is(err, history.ErrNotRestorable) && !errors.Is(err, store.ErrNotFound) {
 			w.t.Fatalf("restore to %s: %v", archive.FormatBoundary(at(i)), err)
 		}
@@ -509,8 +509,8 @@ func TestModelMatchesRestore(t *testing.T) {
 	for seed := range uint64(long.Rounds(40)) {
 		w := newWorld(t, seed, 60)
 		right := 0
-		for i, got := range w.restores(w.memory) {
-			if got == nil || slices.ContainsFunc(w.wide, func(s archive.Span) bool { return s.From < at(i) && at(i) <= s.End }) {
+		for i, got := range w.restoreSampledTicks(w.memory) {
+			if got == nil || slices.ContainsFunc(w.inexactSpans, func(s archive.Span) bool { return s.From < at(i) && at(i) <= s.End }) {
 				continue
 			}
 			if want := w.expected(at(i)); !maps.Equal(got, want) {
@@ -518,7 +518,7 @@ func TestModelMatchesRestore(t *testing.T) {
 			}
 			right++
 		}
-		if right < 20/looked {
+		if right < 20/sampleInterval {
 			t.Errorf("seed %d: only %d of %d times can be restored", seed, right, w.now)
 		}
 	}

@@ -78,7 +78,7 @@ func TestPackHasNoGaps(t *testing.T) {
 
 // A pack keeps only the header of its last object, so that header must have the highest progress
 // reported for each peer.
-func TestPackEndsBeforeAClaimIsRetracted(t *testing.T) {
+func TestPackEndsBeforePeerProgressRegresses(t *testing.T) {
 	var p Packs
 	for i, claim := range []int{1, 2, 0, 0, 5, 6, 3} { // 0: the peer is down
 		name := archive.Name{Kind: archive.KindLog, Number: uint64(i + 1), End: boundary(i + 1)}

@@ -27,13 +27,13 @@ type cloud struct {
 	t   *testing.T
 	env map[string]string
 
-	mu       sync.Mutex
-	now      time.Time
-	issued   int    // credentials so far; the nth have the key "keyN" and are valid for an hour
-	asked    int    // requests to the credential services
-	status   int    // if not zero, the status of the credential services
-	signedBy string // the key and the token of the last S3 request
-	revoked  string // S3 rejects this key
+	mu                 sync.Mutex
+	now                time.Time
+	issued             int    // credentials so far; the nth have the key "keyN" and are valid for an hour
+	credentialRequests int    // requests to the credential services
+	status             int    // if not zero, the status of the credential services
+	signedBy           string // the key and the token of the last S3 request
+	revoked            string // S3 rejects this key
 }
 
 func newCloud(t *testing.T) *cloud {
@@ -70,7 +70,7 @@ func (c *cloud) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 		w.WriteHeader(http.StatusNoContent)
 		return
 	}
-	if c.asked++; c.status != 0 {
+	if c.credentialRequests++; c.status != 0 {
 		http.Error(w, "<Error><Code>Refused</Code><Message>secret-token</Message></Error>", c.status)
 		return
 	}
@@ -200,8 +200,8 @@ func TestDefaultContactsNoCredentialService(t *testing.T) {
 		if err := c.store(missing).Delete(t.Context(), "a"); !errors.Is(err, ErrDenied) {
 			t.Errorf("without the credentials file: %v", err)
 		}
-		if c.asked > 0 {
-			t.Errorf("%d requests to credential services", c.asked)
+		if c.credentialRequests > 0 {
+			t.Errorf("%d requests to credential services", c.credentialRequests)
 		}
 	}
 }

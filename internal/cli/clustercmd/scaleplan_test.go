@@ -41,18 +41,18 @@ func TestParseName(t *testing.T) {
 // scaleFixture describes a cluster by its members, departing nodes, running nonmembers and dead
 // nodes.
 type scaleFixture struct {
-	members, handing, others, dead string
-	staged                         []client.RingChange
-	move                           *client.RingEvent
+	members, departingNodes, nonmembers, dead string
+	staged                                    []client.RingChange
+	rebalance                                 *client.RingEvent
 }
 
 func (s scaleFixture) view() scaleState {
 	v := scaleState{
-		ring:        &client.RingDescription{Staged: s.staged, Moving: s.move != nil},
+		ring:        &client.RingDescription{Staged: s.staged, Moving: s.rebalance != nil},
 		maxReplicas: 3, maxReplicasBucket: "default",
 	}
-	if s.move != nil {
-		v.ring.History = []client.RingEvent{{Kind: client.MoveCommitted}, *s.move}
+	if s.rebalance != nil {
+		v.ring.History = []client.RingEvent{{Kind: client.MoveCommitted}, *s.rebalance}
 	}
 	for _, name := range strings.Fields(s.members) {
 		v.ring.Members = append(v.ring.Members, client.RingMember{Name: name})
@@ -62,11 +62,11 @@ func (s scaleFixture) view() scaleState {
 		}
 		v.nodes = append(v.nodes, client.NodeStatus{Name: name, Member: true, Liveness: state})
 	}
-	for _, name := range strings.Fields(s.handing) {
+	for _, name := range strings.Fields(s.departingNodes) {
 		v.ring.Members = append(v.ring.Members, client.RingMember{Name: name, Departing: true})
 		v.nodes = append(v.nodes, client.NodeStatus{Name: name, Liveness: client.Alive})
 	}
-	for _, name := range strings.Fields(s.others) {
+	for _, name := range strings.Fields(s.nonmembers) {
 		v.nodes = append(v.nodes, client.NodeStatus{Name: name, Liveness: client.Alive})
 	}
 	return v
@@ -88,28 +88,28 @@ func TestScalingSteps(t *testing.T) {
 		is    error
 	}{
 		"nothing to do": {scaleFixture{members: three}, "s=3", "done", nil},
-		"grow":          {scaleFixture{members: three, others: "s-3 s-4"}, "s=5", "+s-3 +s-4", nil},
+		"grow":          {scaleFixture{members: three, nonmembers: "s-3 s-4"}, "s=5", "+s-3 +s-4", nil},
 		"shrink":        {scaleFixture{members: six}, "s=4", "-s-4 -s-5", nil},
 		"both in one move": {
-			scaleFixture{members: three + " a-0 a-1", others: "s-3"}, "s=4 a=1", "-a-1 +s-3", nil,
+			scaleFixture{members: three + " a-0 a-1", nonmembers: "s-3"}, "s=4 a=1", "-a-1 +s-3", nil,
 		},
-		"one was taken out":     {scaleFixture{members: "s-0 s-2 s-3 s-4", others: "s-1"}, "s=4", "-s-4 +s-1", nil},
+		"one was taken out":     {scaleFixture{members: "s-0 s-2 s-3 s-4", nonmembers: "s-1"}, "s=4", "-s-4 +s-1", nil},
 		"others stay out of it": {scaleFixture{members: "n1 n2 s-0 s-1"}, "s=1", "-s-1", nil},
 		"not started yet": {
-			scaleFixture{members: three, others: "s-3"}, "s=5", "wait: have not started yet: s-4", nil,
+			scaleFixture{members: three, nonmembers: "s-3"}, "s=5", "wait: have not started yet: s-4", nil,
 		},
 		"hands over": {
-			scaleFixture{members: three, handing: "s-3"}, "s=3", "wait: s-3 to hand off all data", nil,
+			scaleFixture{members: three, departingNodes: "s-3"}, "s=3", "wait: s-3 to hand off all data", nil,
 		},
 		"hands over, and is back": {
-			scaleFixture{members: three, handing: "s-3", others: "s-4"}, "s=5", "wait: s-3 to hand off all data", nil,
+			scaleFixture{members: three, departingNodes: "s-3", nonmembers: "s-4"}, "s=5", "wait: s-3 to hand off all data", nil,
 		},
 		"staged before": {
-			scaleFixture{members: three, others: "s-3 s-4", staged: []client.RingChange{join("s-3")}},
+			scaleFixture{members: three, nonmembers: "s-3 s-4", staged: []client.RingChange{join("s-3")}},
 			"s=5", "(+s-3) +s-4", nil,
 		},
 		"staged for another count": {scaleFixture{
-			members: three, others: "s-3 s-4", staged: []client.RingChange{join("s-3"), join("s-4")},
+			members: three, nonmembers: "s-3 s-4", staged: []client.RingChange{join("s-3"), join("s-4")},
 		}, "s=4",
 			"(+s-3) withdraw s-4", nil},
 		"staged for nothing": {
@@ -124,24 +124,24 @@ func TestScalingSteps(t *testing.T) {
 			"n9 joins", client.ErrRingChange,
 		},
 		"its own move": {
-			scaleFixture{members: six, move: &client.RingEvent{Kind: client.MoveBegun, Added: []string{"s-5"}}},
+			scaleFixture{members: six, rebalance: &client.RingEvent{Kind: client.MoveBegun, Added: []string{"s-5"}}},
 			"s=6", "wait: in progress", nil,
 		},
 		"its move to another count": {scaleFixture{
-			members: six, move: &client.RingEvent{Kind: client.MoveBegun, Added: []string{"s-5"}},
+			members: six, rebalance: &client.RingEvent{Kind: client.MoveBegun, Added: []string{"s-5"}},
 		}, "s=3",
 			"wait: in progress", nil},
 		"another's move": {
-			scaleFixture{members: six, move: &client.RingEvent{Kind: client.MoveBegun, Added: []string{"n9"}}},
+			scaleFixture{members: six, rebalance: &client.RingEvent{Kind: client.MoveBegun, Added: []string{"n9"}}},
 			"s=6", "starling cluster abort", client.ErrRingChange,
 		},
 		"a replacement": {scaleFixture{
-			members: six,
-			move:    &client.RingEvent{Kind: client.MoveBegun, Added: []string{"s-5"}, Removed: []string{"s-5"}},
+			members:   six,
+			rebalance: &client.RingEvent{Kind: client.MoveBegun, Added: []string{"s-5"}, Removed: []string{"s-5"}},
 		}, "s=6",
 			"starling cluster abort", client.ErrRingChange},
 		"a split": {
-			scaleFixture{members: six, move: &client.RingEvent{Kind: client.MoveBegun, Partitions: 512}},
+			scaleFixture{members: six, rebalance: &client.RingEvent{Kind: client.MoveBegun, Partitions: 512}},
 			"s=6", "512 partitions", client.ErrRingChange,
 		},
 		"fewer than N": {

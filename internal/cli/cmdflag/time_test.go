@@ -7,7 +7,7 @@ import (
 	"github.com/starling-db/starling/internal/cli/render"
 )
 
-func TestParseMoment(t *testing.T) {
+func TestParseTime(t *testing.T) {
 	now := time.Date(2026, 5, 4, 14, 8, 6, 700_000_000, time.FixedZone("here", 2*60*60)) // 12:08:06.7 UTC
 	for text, want := range map[string]string{
 		"2026-05-04T12:03:06Z":       "2026-05-04T12:03:06Z",

@@ -10,7 +10,7 @@ import (
 )
 
 // The suggested commands must reach this cluster, not another one on the default ports.
-func TestFirstSteps(t *testing.T) {
+func TestGettingStartedText(t *testing.T) {
 	if got := gettingStartedText(cmdenv.DefaultAddr); strings.Contains(got, "STARLING_ADDR") {
 		t.Errorf("at the usual address: %s", got)
 	}

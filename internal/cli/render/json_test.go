@@ -9,7 +9,7 @@ import (
 
 // Each word in a type's JSON field list names a struct field, and each exported field is listed,
 // except for those that were never part of the JSON output.
-func TestForms(t *testing.T) {
+func TestJSONFieldLists(t *testing.T) {
 	without := []string{
 		"client.RingDescription.History", "client.RingChange.Gone", "render.KeyLocation.Location",
 		"render.WriteResult.Dot", "render.WriteResult.Written", "render.CounterResult.WriteResult",

@@ -9,12 +9,12 @@ import (
 // server models a server whose capacity is shared by all requests in flight. It has a minimum
 // latency and a maximum throughput.
 type server struct {
-	alone     time.Duration
-	perSecond float64
+	minLatency time.Duration
+	perSecond  float64
 }
 
-func (s server) takes(inFlight int) time.Duration {
-	return max(s.alone, time.Duration(float64(inFlight)/s.perSecond*float64(time.Second)))
+func (s server) latencyAt(inFlight int) time.Duration {
+	return max(s.minLatency, time.Duration(float64(inFlight)/s.perSecond*float64(time.Second)))
 }
 
 // run offers perSecond requests per second for duration d, in steps of one millisecond. It returns
@@ -46,7 +46,7 @@ func run(c *Controller, now *time.Time, s server, perSecond float64, d time.Dura
 				continue
 			}
 			if place := c.TryAcquire(*now); place > 0 {
-				running = append(running, request{*now, now.Add(s.takes(place)), place})
+				running = append(running, request{*now, now.Add(s.latencyAt(place)), place})
 			}
 		}
 		*now = now.Add(time.Millisecond)
@@ -54,14 +54,14 @@ func run(c *Controller, now *time.Time, s server, perSecond float64, d time.Dura
 	return float64(n) / (d / 2).Seconds(), longest
 }
 
-const least, start = 16, 256
+const testMinLimit, testInitialLimit = 16, 256
 
-func newTestControl() (*Controller, *time.Time) {
+func newTestController() (*Controller, *time.Time) {
 	now := time.Unix(1000, 0)
-	return NewController(Options{Min: least, Initial: start, Max: 2048}, now), &now
+	return NewController(Options{Min: testMinLimit, Initial: testInitialLimit, Max: 2048}, now), &now
 }
 
-func TestLimitKeepsThroughputAndTimes(t *testing.T) {
+func TestLimitPreservesThroughputAndLatency(t *testing.T) {
 	for _, test := range []struct {
 		name string
 		s    server
@@ -70,7 +70,7 @@ func TestLimitKeepsThroughputAndTimes(t *testing.T) {
 		{"medium", server{2 * time.Millisecond, 5000}},
 		{"far apart", server{200 * time.Millisecond, 2000}},
 	} {
-		c, now := newTestControl()
+		c, now := newTestController()
 		run(c, now, test.s, 20, 20*time.Second) // establish the baseline latency
 		done, longest := run(c, now, test.s, 4*test.s.perSecond, 10*time.Second)
 		// The model fixes a request's latency when it starts, so throughput can exceed the server's
@@ -78,7 +78,7 @@ func TestLimitKeepsThroughputAndTimes(t *testing.T) {
 		if done < 0.8*test.s.perSecond {
 			t.Errorf("%s: %.0f a second, want 80 %% of %.0f", test.name, done, test.s.perSecond)
 		}
-		if most := 2 * max(targetLatency, baselineFactor*test.s.alone); longest > most {
+		if most := 2 * max(targetLatency, baselineFactor*test.s.minLatency); longest > most {
 			t.Errorf("%s: a request took %v, want %v at most", test.name, longest, most)
 		}
 		if c.InFlight() != 0 {
@@ -87,10 +87,10 @@ func TestLimitKeepsThroughputAndTimes(t *testing.T) {
 	}
 }
 
-func TestLimitGrowsWithWhatIsNeeded(t *testing.T) {
-	c, now := newTestControl()
+func TestLimitGrowsWithDemand(t *testing.T) {
+	c, now := newTestController()
 	fast := server{10 * time.Millisecond, 200_000}
-	if run(c, now, fast, 1000, 5*time.Second); c.Limit() != start {
+	if run(c, now, fast, 1000, 5*time.Second); c.Limit() != testInitialLimit {
 		t.Errorf("the limit is %d though it was never in the way", c.Limit())
 	}
 	if done, _ := run(c, now, fast, 50_000, 6*time.Second); done < 49_000 || c.Limit() < 500 || c.Limit() > 2048 {
@@ -98,60 +98,60 @@ func TestLimitGrowsWithWhatIsNeeded(t *testing.T) {
 	}
 }
 
-func TestLimitComesBack(t *testing.T) {
-	c, now := newTestControl()
-	if run(c, now, server{5 * time.Millisecond, 300}, 3000, 20*time.Second); c.Limit() > start/2 {
+func TestLimitRecovers(t *testing.T) {
+	c, now := newTestController()
+	if run(c, now, server{5 * time.Millisecond, 300}, 3000, 20*time.Second); c.Limit() > testInitialLimit/2 {
 		t.Fatalf("the limit of a slow machine is %d", c.Limit())
 	}
 	run(c, now, server{5 * time.Millisecond, 50_000}, 100, 10*time.Second)
-	if c.Limit() < start {
+	if c.Limit() < testInitialLimit {
 		t.Errorf("the limit is %d 10 s after the machine was slow", c.Limit())
 	}
 }
 
 func TestFastFailuresAreIgnored(t *testing.T) {
-	c, now := newTestControl()
+	c, now := newTestController()
 	for range 100 {
 		place := c.TryAcquire(*now)
 		*now = now.Add(10 * time.Millisecond)
 		c.Release(*now, 10*time.Millisecond, place, Failed)
 	}
-	if c.baseline != 0 || c.Limit() != start {
+	if c.baseline != 0 || c.Limit() != testInitialLimit {
 		t.Errorf("calm %v, limit %d after refusals alone", c.baseline, c.Limit())
 	}
 }
 
 func TestShedWorkCountsAsSlow(t *testing.T) {
-	c, now := newTestControl()
+	c, now := newTestController()
 	for range 100 {
 		place := c.TryAcquire(*now)
 		*now = now.Add(10 * time.Millisecond)
 		c.Release(*now, time.Millisecond, place, Shed)
 	}
-	if c.Limit() != least {
+	if c.Limit() != testMinLimit {
 		t.Errorf("the limit is %d though all work was shed", c.Limit())
 	}
 }
 
 // Hung requests already occupy permits. They must not also lower the limit for concurrent fast
 // requests.
-func TestExpiredWorkBesideQuickWork(t *testing.T) {
+func TestHungRequestsDoNotThrottleFastOnes(t *testing.T) {
 	now := new(time.Unix(1000, 0))
-	c := NewController(Options{Min: 2, Initial: start, Max: 2048}, *now)
+	c := NewController(Options{Min: 2, Initial: testInitialLimit, Max: 2048}, *now)
 	for range 2000 {
 		hanging, quick := c.TryAcquire(*now), c.TryAcquire(*now)
 		*now = now.Add(5 * time.Millisecond)
 		c.Release(*now, 5*time.Millisecond, quick, Done)
 		c.Release(*now, permitTTL, hanging, Expired)
 	}
-	if c.Limit() < start {
+	if c.Limit() < testInitialLimit {
 		t.Errorf("the limit is %d though all that was answered was quick", c.Limit())
 	}
 }
 
 // The limit decreases if it is saturated and every request expires.
-func TestNothingButExpiredWork(t *testing.T) {
-	c, now := newTestControl()
+func TestLimitDropsWhenAllRequestsExpire(t *testing.T) {
+	c, now := newTestController()
 	for range 30 {
 		var places []int
 		for {
@@ -166,27 +166,27 @@ func TestNothingButExpiredWork(t *testing.T) {
 			c.Release(*now, permitTTL, place, Expired)
 		}
 	}
-	if c.Limit() != least {
+	if c.Limit() != testMinLimit {
 		t.Errorf("the limit is %d though nothing was answered", c.Limit())
 	}
 }
 
 // A few slow requests on an otherwise idle server must not lower the limit for the next burst.
-func TestLoneSlowWork(t *testing.T) {
-	c, now := newTestControl()
+func TestIsolatedSlowRequestsKeepLimit(t *testing.T) {
+	c, now := newTestController()
 	for range 20 {
 		place := c.TryAcquire(*now)
 		*now = now.Add(2 * time.Second)
 		c.Release(*now, 400*time.Millisecond, place, Done)
 	}
-	if c.Limit() != start {
+	if c.Limit() != testInitialLimit {
 		t.Errorf("the limit is %d after lone slow pieces of work", c.Limit())
 	}
 }
 
 // The latency of a temporary slowdown must not serve as the baseline during a later overload.
 func TestBaselineRecoversFromSlowStart(t *testing.T) {
-	c, now := newTestControl()
+	c, now := newTestController()
 	run(c, now, server{5 * time.Millisecond, 1000}, 100, 5*time.Second)
 	run(c, now, server{450 * time.Millisecond, 1000}, 100, 5*time.Second)
 	_, longest := run(c, now, server{5 * time.Millisecond, 1000}, 4000, 20*time.Second)
@@ -197,8 +197,8 @@ func TestBaselineRecoversFromSlowStart(t *testing.T) {
 
 // Fast-path requests count as healthy, but must not lower the baseline, which would make other
 // requests look slow.
-func TestBriefWorkDoesNotSetBaseline(t *testing.T) {
-	c, now := newTestControl()
+func TestFastPathDoesNotSetBaseline(t *testing.T) {
+	c, now := newTestController()
 	const far = 250 * time.Millisecond // latency of other requests without queueing
 	for range 100 {
 		for range 20 {
@@ -212,7 +212,7 @@ func TestBriefWorkDoesNotSetBaseline(t *testing.T) {
 	if c.baseline != far {
 		t.Errorf("calm is %v, want %v", c.baseline, far)
 	}
-	if c.Limit() < start {
+	if c.Limit() < testInitialLimit {
 		t.Errorf("the limit has fallen to %d", c.Limit())
 	}
 }

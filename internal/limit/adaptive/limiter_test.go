@@ -9,8 +9,8 @@ import (
 	"time"
 )
 
-// fullGate returns a Limiter with a limit of two, and both of its permits.
-func fullGate(t *testing.T) (g *Limiter, first, second *Permit) {
+// saturatedLimiter returns a Limiter with a limit of two, and both of its permits.
+func saturatedLimiter(t *testing.T) (g *Limiter, first, second *Permit) {
 	t.Helper()
 	g = NewLimiter(Options{Max: 2, Initial: 2, Min: 2}, time.Now)
 	var pieces [2]*Permit
@@ -24,8 +24,8 @@ func fullGate(t *testing.T) (g *Limiter, first, second *Permit) {
 	return g, pieces[0], pieces[1]
 }
 
-func TestGateRefuses(t *testing.T) {
-	g, first, _ := fullGate(t)
+func TestLimiterRejectsWhenSaturated(t *testing.T) {
+	g, first, _ := saturatedLimiter(t)
 	var full *LimitExceededError
 	if _, err := g.TryAcquire(); !errors.As(err, &full) || full.Limit != 2 || g.Limit() != 2 {
 		t.Fatalf("a third: %v", err)
@@ -41,8 +41,8 @@ func TestGateRefuses(t *testing.T) {
 	}
 }
 
-// TestWaitedCounts checks that queue time counts as latency, even if the request itself is fast.
-func TestWaitedCounts(t *testing.T) {
+// TestQueueTimeCountsAsLatency checks that queue time counts as latency, even if the request itself is fast.
+func TestQueueTimeCountsAsLatency(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		g := NewLimiter(Options{Min: 1, Initial: 2, Max: 2}, time.Now)
 		for range 400 {
@@ -67,7 +67,7 @@ func TestWaitedCounts(t *testing.T) {
 
 func TestWaiterOrder(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		g, first, second := fullGate(t)
+		g, first, second := saturatedLimiter(t)
 		order := make(chan int, 8)
 		var running sync.WaitGroup
 		for i := range 8 {
@@ -97,9 +97,9 @@ func TestWaiterOrder(t *testing.T) {
 	})
 }
 
-func TestWaitingEnds(t *testing.T) {
+func TestAcquireStopsWaiting(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		g, first, second := fullGate(t)
+		g, first, second := saturatedLimiter(t)
 		ctx, cancel := context.WithTimeout(t.Context(), 100*time.Millisecond)
 		defer cancel()
 		begun := time.Now()
@@ -117,7 +117,7 @@ func TestWaitingEnds(t *testing.T) {
 
 func TestWaitersAreBounded(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		g, _, _ := fullGate(t)
+		g, _, _ := saturatedLimiter(t)
 		ctx, cancel := context.WithTimeout(t.Context(), 100*time.Millisecond)
 		defer cancel()
 		refused := make(chan time.Duration, maxWaiters+1)
@@ -140,7 +140,7 @@ func TestWaitersAreBounded(t *testing.T) {
 
 func TestHungRequestsExpire(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		g, first, second := fullGate(t)
+		g, first, second := saturatedLimiter(t)
 		second.End(Done)
 		time.Sleep(permitTTL / 2)
 		second, err := g.TryAcquire()

@@ -29,7 +29,7 @@ func TestLatencyBuckets(t *testing.T) {
 	}
 }
 
-func TestForeground(t *testing.T) {
+func TestClientLatencyThrottlesRepair(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		b := New(Settings{RepairRate: 16 << 20, MaxSlowdown: 2, Now: time.Now})
 		// second simulates one second of requests. The first slow requests take a second each, and
@@ -120,7 +120,7 @@ func TestForeground(t *testing.T) {
 
 // While one session yields to clients, another can take the slot, and the wait is counted. A
 // session that ends while yielding does not release the other's slot.
-func TestTurns(t *testing.T) {
+func TestYieldReleasesSessionSlot(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		b := New(Settings{RepairRate: 1, Now: time.Now})
 		b.adaptiveLimiter.SetLimit(1)

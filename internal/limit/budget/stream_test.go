@@ -39,7 +39,7 @@ func TestRamp(t *testing.T) {
 
 // A source's report of client load expires after sourceLoadReportTTL. Until a source has replied,
 // it is assumed to have clients.
-func TestClientsOfSources(t *testing.T) {
+func TestSourceLoadLimitsStreamRate(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		const most = 50 << 20
 		p := New(Settings{StreamRate: most, Now: time.Now}).Stream
@@ -75,7 +75,7 @@ func TestClientsOfSources(t *testing.T) {
 
 // A stream that starts right after another one inherits its rate. A later stream begins with slow
 // start.
-func TestResumedPace(t *testing.T) {
+func TestResumedStreamKeepsRate(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		p := New(Settings{StreamRate: 50 << 20, Now: time.Now}).Stream
 		for _, c := range []struct {

@@ -7,9 +7,9 @@ import (
 
 // observed summarizes one second of client requests.
 type observed struct {
-	ms       float64
-	requests int
-	quiet    bool
+	ms            float64
+	requests      int
+	repairWasIdle bool
 }
 
 func repeat(times int, o observed) (all []observed) {
@@ -70,7 +70,7 @@ func TestThrottle(t *testing.T) {
 		}
 		th := throttle{maxRate: 256, rate: 256, maxSlowdown: slowdown}
 		for _, o := range test.seen {
-			th.observe(sample{p99: time.Duration(o.ms * float64(time.Millisecond)), requests: o.requests, repairIdle: o.quiet})
+			th.observe(sample{p99: time.Duration(o.ms * float64(time.Millisecond)), requests: o.requests, repairIdle: o.repairWasIdle})
 		}
 		if th.rate != test.want {
 			t.Errorf("%s: %v, want %v; usual are %v", name, th.rate, test.want, th.baseline)
@@ -80,7 +80,7 @@ func TestThrottle(t *testing.T) {
 
 // High client latency on a peer throttles repair just as local latency does, whether or not this
 // node has clients.
-func TestThrottleForOthers(t *testing.T) {
+func TestThrottleOnPeerLatency(t *testing.T) {
 	th := throttle{maxRate: 256, rate: 256, maxSlowdown: 2}
 	for _, want := range []float64{128, 64} {
 		if th.observe(sample{peerClientsSlow: true}); th.rate != want {

@@ -98,7 +98,7 @@ func TestQuotaGrows(t *testing.T) {
 }
 
 // Releasing a reservation while a Grow call is waiting leaks no bytes.
-func TestQuotaEndsWhileGrowing(t *testing.T) {
+func TestReleaseDuringGrow(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r := NewMemoryPool(100)
 		var a, b Reservation

@@ -74,7 +74,7 @@ type fixture struct {
 	hang    chan struct{} // if not nil, Fetch blocks until it is closed
 }
 
-var errAway = errors.New("away")
+var errUnreachable = errors.New("away")
 
 func (w *fixture) Fingerprint() uint64 {
 	w.mu.Lock()
@@ -98,7 +98,7 @@ func (w *fixture) Fetch(_ context.Context, id ring.NodeID) error {
 		w.mu.Lock()
 	}
 	if w.fail[id] {
-		return errAway
+		return errUnreachable
 	}
 	w.own += 1000
 	return nil
@@ -122,7 +122,7 @@ func (w *fixture) start(t *testing.T) *Fetcher {
 	return s
 }
 
-func (w *fixture) after(d time.Duration) []ring.NodeID {
+func (w *fixture) fetchesDuring(d time.Duration) []ring.NodeID {
 	w.mu.Unlock()
 	time.Sleep(d)
 	w.mu.Lock()
@@ -136,19 +136,19 @@ func TestFetchesOnce(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := &fixture{own: 1, peers: []Peer{peerOf(1, 5, 0), peerOf(2, 5, 0), peerOf(3, 6, 0)}}
 		s := w.start(t)
-		if got := w.after(time.Second); len(got) != 2 || !slices.Contains(got, ring.NodeID{3}) {
+		if got := w.fetchesDuring(time.Second); len(got) != 2 || !slices.Contains(got, ring.NodeID{3}) {
 			t.Errorf("fetched from %v", got)
 		}
 		w.peers[1].Fingerprint = 7
 		s.Wake()
-		if got := w.after(100 * time.Millisecond); !slices.Equal(got, []ring.NodeID{{2}}) {
+		if got := w.fetchesDuring(100 * time.Millisecond); !slices.Equal(got, []ring.NodeID{{2}}) {
 			t.Errorf("fetched from %v after the news", got)
 		}
 		w.peers[0].Fingerprint = 8
-		if got := w.after(6 * time.Second); !slices.Equal(got, []ring.NodeID{{1}}) {
+		if got := w.fetchesDuring(6 * time.Second); !slices.Equal(got, []ring.NodeID{{1}}) {
 			t.Errorf("fetched from %v without a word", got)
 		}
-		if got := w.after(time.Hour); len(got) != 0 {
+		if got := w.fetchesDuring(time.Hour); len(got) != 0 {
 			t.Errorf("fetched from %v for nothing", got)
 		}
 	})
@@ -160,14 +160,14 @@ func TestFetchesFromAnotherPeer(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := &fixture{own: 1, peers: []Peer{peerOf(1, 5, 9), peerOf(2, 6, 0)}, fail: map[ring.NodeID]bool{{1}: true}}
 		w.start(t)
-		if got := w.after(4 * time.Second); !slices.Equal(got, []ring.NodeID{{1}, {2}}) {
+		if got := w.fetchesDuring(4 * time.Second); !slices.Equal(got, []ring.NodeID{{1}, {2}}) {
 			t.Errorf("fetched from %v", got)
 		}
-		if got := w.after(10 * time.Second); len(got) != 2 || got[0] != (ring.NodeID{1}) {
+		if got := w.fetchesDuring(10 * time.Second); len(got) != 2 || got[0] != (ring.NodeID{1}) {
 			t.Errorf("fetched from %v again", got)
 		}
 		clear(w.fail)
-		if got := w.after(time.Minute); !slices.Equal(got, []ring.NodeID{{1}}) {
+		if got := w.fetchesDuring(time.Minute); !slices.Equal(got, []ring.NodeID{{1}}) {
 			t.Errorf("fetched from %v when it was back", got)
 		}
 	})
@@ -191,7 +191,7 @@ func TestWakeDoesNotBlockOnStuckFetch(t *testing.T) {
 			t.Errorf("news waited for %v, and %v were asked", time.Since(began), w.fetched)
 		}
 		close(disk)
-		if got := w.after(time.Second); len(got) != 2 {
+		if got := w.fetchesDuring(time.Second); len(got) != 2 {
 			t.Errorf("fetched from %v", got)
 		}
 	})

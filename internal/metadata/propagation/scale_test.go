@@ -33,37 +33,37 @@ var (
 
 const (
 	clusterName = "scale"
-	// agreeBound is how long all nodes may take to learn of a new layout.
-	agreeBound = time.Minute
+	// convergenceTimeout is how long all nodes may take to learn of a new layout.
+	convergenceTimeout = time.Minute
 	// settleTime is how long the nodes get to discover each other first. quietTime is the period
 	// over which idle gossip cost is measured.
 	settleTime, quietTime = 2 * time.Minute, time.Minute
 )
 
-// memory is an in-memory metadata store for a node that never restarts.
-type memory struct {
+// memStore is an in-memory metadata store for a node that never restarts.
+type memStore struct {
 	mu   sync.Mutex
 	meta map[string][]byte
 }
 
-func (m *memory) SetMeta(name string, value []byte) error {
+func (m *memStore) SetMeta(name string, value []byte) error {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	m.meta[name] = bytes.Clone(value)
 	return nil
 }
 
-func (m *memory) Meta(name string) ([]byte, error) {
+func (m *memStore) Meta(name string) ([]byte, error) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	return m.meta[name], nil
 }
 
-func (*memory) BindToCluster([16]byte, string) error { return nil }
+func (*memStore) BindToCluster([16]byte, string) error { return nil }
 
-// scale is a large cluster of nodes that only gossip. Membership, metadata and propagation use the
+// scaleCluster is a large cluster of nodes that only gossip. Membership, metadata and propagation use the
 // real implementations. The network and the disks are in memory, and time is simulated.
-type scale struct {
+type scaleCluster struct {
 	t     *testing.T
 	nodes []*member
 	byID  map[ring.NodeID]*member
@@ -73,13 +73,13 @@ type scale struct {
 }
 
 type member struct {
-	id     ring.NodeID
-	attrs  metadata.NodeAttributes
-	m      *metadata.Manager
-	list   *membership.Membership
-	spread *propagation.Fetcher
-	served atomic.Int64 // fetches served to peers
-	learnt atomic.Int64 // when it learned the new epoch, in Unix nanoseconds
+	id              ring.NodeID
+	attrs           metadata.NodeAttributes
+	m               *metadata.Manager
+	list            *membership.Membership
+	metadataFetcher *propagation.Fetcher
+	served          atomic.Int64 // fetches served to peers
+	learnedAtNanos  atomic.Int64 // when it learned the new epoch, in Unix nanoseconds
 }
 
 func scaleID(i int) ring.NodeID {
@@ -88,8 +88,8 @@ func scaleID(i int) ring.NodeID {
 
 func scaleAddr(i int) string { return fmt.Sprintf("10.%d.%d.1:7402", i>>8, i&0xff) }
 
-// founded returns the encoded metadata of a cluster of all nodes, with the given epochs.
-func (s *scale) founded(epochs ...*ring.Epoch) []byte {
+// encodedMetadata returns the encoded metadata of a cluster of all nodes, with the given epochs.
+func (s *scaleCluster) encodedMetadata(epochs ...*ring.Epoch) []byte {
 	s.t.Helper()
 	doc := &pb.ClusterDocument{
 		Name: clusterName, ClusterId: bytes.Repeat([]byte{7}, 16), Epochs: make(map[uint64][]byte), Nodes: make(map[string]*pb.NodeAttributes),
@@ -107,12 +107,12 @@ func (s *scale) founded(epochs ...*ring.Epoch) []byte {
 	return b
 }
 
-func (s *scale) start(i int, doc []byte, network *memnet.Network) {
+func (s *scaleCluster) start(i int, doc []byte, network *memnet.Network) {
 	s.t.Helper()
 	n := s.nodes[i]
 	var err error
 	n.m, err = metadata.New(metadata.Options{
-		ID: n.id, Cluster: clusterName, Store: &memory{meta: map[string][]byte{"cluster/document": doc}},
+		ID: n.id, Cluster: clusterName, Store: &memStore{meta: map[string][]byte{"cluster/document": doc}},
 		Clock: metadatatest.Clock{}, Peers: metadatatest.Offline{}, Rand: s.rand,
 	})
 	if err != nil {
@@ -135,26 +135,26 @@ func (s *scale) start(i int, doc []byte, network *memnet.Network) {
 	if err != nil {
 		s.t.Fatal(err)
 	}
-	n.spread = propagation.New(propagation.Options{
+	n.metadataFetcher = propagation.New(propagation.Options{
 		Source: memberSource{s, n}, Logger: slog.New(slog.DiscardHandler), Rand: rand.New(rand.NewPCG(uint64(i), 2)),
 	})
 	n.m.OnChange(func() {
 		if n.m.Snapshot().Epoch.Number > 0 {
-			n.learnt.CompareAndSwap(0, time.Now().UnixNano())
+			n.learnedAtNanos.CompareAndSwap(0, time.Now().UnixNano())
 		}
 		n.list.ScheduleMetaUpdate()
-		n.spread.Wake()
+		n.metadataFetcher.Wake()
 	})
 	n.list.Subscribe(func(seen membership.Node) {
 		if seen.Meta.GetDocument() != n.m.Fingerprint() {
-			n.spread.Wake()
+			n.metadataFetcher.Wake()
 		}
 	})
 }
 
 // memberSource lets a member fetch documents directly from the others, and counts the traffic.
 type memberSource struct {
-	s *scale
+	s *scaleCluster
 	n *member
 }
 
@@ -181,7 +181,7 @@ func (m memberSource) Fetch(ctx context.Context, id ring.NodeID) error {
 
 // layouts returns a layout of all nodes, and a successor in which the first node has twice the
 // weight.
-func (s *scale) layouts(partitions int) (now, next *ring.Layout) {
+func (s *scaleCluster) layouts(partitions int) (now, next *ring.Layout) {
 	s.t.Helper()
 	in := ring.PlanInput{Partitions: partitions, Replicas: min(ring.MaxReplicas, len(s.nodes)), Version: 1}
 	for i, n := range s.nodes {
@@ -200,7 +200,7 @@ func (s *scale) layouts(partitions int) (now, next *ring.Layout) {
 // TestAgreement gives a new layout to one node of a large cluster, and waits until gossip alone has
 // propagated it to all nodes.
 func TestAgreement(t *testing.T) {
-	s := &scale{t: t, byID: make(map[ring.NodeID]*member), rand: rand.NewChaCha8([32]byte{1})}
+	s := &scaleCluster{t: t, byID: make(map[ring.NodeID]*member), rand: rand.NewChaCha8([32]byte{1})}
 	for i := range *nodesFlag {
 		id := scaleID(i)
 		n := &member{id: id, attrs: metadata.NodeAttributes{
@@ -214,7 +214,7 @@ func TestAgreement(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	before, after := s.founded(genesis), s.founded(genesis, joint)
+	before, after := s.encodedMetadata(genesis), s.encodedMetadata(genesis, joint)
 	synctest.Test(t, func(t *testing.T) {
 		s.t = t
 		network := memnet.New(memnet.Options{
@@ -224,7 +224,7 @@ func TestAgreement(t *testing.T) {
 		var running sync.WaitGroup
 		for i, n := range s.nodes {
 			s.start(i, before, network)
-			running.Go(func() { n.spread.Run(ctx) })
+			running.Go(func() { n.metadataFetcher.Run(ctx) })
 		}
 		defer func() {
 			cancel()
@@ -254,18 +254,18 @@ func TestAgreement(t *testing.T) {
 		if _, err := s.nodes[len(s.nodes)/2].m.MergeRemote(ctx, after); err != nil {
 			t.Fatal(err)
 		}
-		time.Sleep(agreeBound)
+		time.Sleep(convergenceTimeout)
 		synctest.Wait()
 		var took []time.Duration
 		served := int64(0)
 		for _, n := range s.nodes {
 			served = max(served, n.served.Load())
-			if at := n.learnt.Load(); at != 0 {
+			if at := n.learnedAtNanos.Load(); at != 0 {
 				took = append(took, time.Unix(0, at).Sub(began))
 			}
 		}
 		if len(took) != len(s.nodes) {
-			t.Fatalf("%d of %d nodes know the new layout after %v", len(took), len(s.nodes), agreeBound)
+			t.Fatalf("%d of %d nodes know the new layout after %v", len(took), len(s.nodes), convergenceTimeout)
 		}
 		slices.Sort(took)
 		each := float64(len(s.nodes))

@@ -60,7 +60,7 @@ func newManager(t *testing.T, self byte, clock *causal.HLC, buckets map[string]u
 	return m
 }
 
-func (m *Manager) must(t *testing.T, revoke bool, grants ...*pb.Grant) {
+func (m *Manager) mustGrantOrRevoke(t *testing.T, revoke bool, grants ...*pb.Grant) {
 	t.Helper()
 	if err := m.GrantOrRevoke(grants, revoke); err != nil {
 		t.Fatal(err)
@@ -102,7 +102,7 @@ func TestRevocationWins(t *testing.T) {
 			i := rng.IntN(nodes)
 			switch rng.IntN(4) {
 			case 0:
-				managers[i].must(t, false, grant)
+				managers[i].mustGrantOrRevoke(t, false, grant)
 				seen := map[int]bool{}
 				for _, e := range known[i] {
 					seen[e.id] = !e.grant
@@ -110,7 +110,7 @@ func TestRevocationWins(t *testing.T) {
 				known[i][step] = event{id: step, grant: true, seen: seen}
 			case 1:
 				known[i][step] = event{id: step} // recorded even if the permission is not active
-				managers[i].must(t, true, grant)
+				managers[i].mustGrantOrRevoke(t, true, grant)
 			default:
 				j := rng.IntN(nodes)
 				if err := managers[i].Merge(managers[j].EncodedDocument()); err != nil {
@@ -141,11 +141,11 @@ func TestRevocationWins(t *testing.T) {
 	}
 }
 
-func TestRights(t *testing.T) {
+func TestPermissions(t *testing.T) {
 	var clock causal.HLC
 	buckets := map[string]uint64{"carts": 7, "logs-1": 8, "default": 1}
 	m := newManager(t, 1, &clock, buckets)
-	m.must(t, false,
+	m.mustGrantOrRevoke(t, false,
 		&pb.Grant{To: "app", Right: pb.Right_RIGHT_READ, Bucket: "carts"},
 		&pb.Grant{To: "app", Right: pb.Right_RIGHT_WRITE, Bucket: "carts", Prefix: []byte("user:")},
 		&pb.Grant{To: "app", Role: "reader"},
@@ -225,7 +225,7 @@ func TestRights(t *testing.T) {
 	if m.Permissions().Allows("app", Requirement{Right: pb.Right_RIGHT_READ, Bucket: "carts", BucketID: 9}) {
 		t.Error("a right survives its bucket")
 	}
-	m.must(t, true, &pb.Grant{To: "app"})
+	m.mustGrantOrRevoke(t, true, &pb.Grant{To: "app"})
 	if m.Permissions().Allows("app", Requirement{Right: pb.Right_RIGHT_READ, Bucket: "logs-1", BucketID: 8}) ||
 		len(m.ListGrants()) != 5 {
 		t.Errorf("left of app: %v", m.ListGrants())
@@ -254,9 +254,9 @@ func TestInvalidGrants(t *testing.T) {
 	}
 }
 
-// TestTable checks that every RPC has an authorization rule. An RPC without one could never be
+// TestEveryRPCHasRule checks that every RPC has an authorization rule. An RPC without one could never be
 // called.
-func TestTable(t *testing.T) {
+func TestEveryRPCHasRule(t *testing.T) {
 	for _, service := range []grpc.ServiceDesc{
 		pb.KV_ServiceDesc, pb.Cluster_ServiceDesc, pb.Transactions_ServiceDesc,
 	} {
@@ -275,8 +275,8 @@ func TestTable(t *testing.T) {
 	}
 }
 
-// TestTableOfSessions checks that every type of session request has an authorization rule.
-func TestTableOfSessions(t *testing.T) {
+// TestEverySessionRequestHasRule checks that every type of session request has an authorization rule.
+func TestEverySessionRequestHasRule(t *testing.T) {
 	bodies := (&pb.SessionRequest{}).ProtoReflect().Descriptor().Oneofs().ByName("body").Fields()
 	rows := map[string]string{"get": pb.KV_Get_FullMethodName, "put": pb.KV_Put_FullMethodName, "delete": pb.KV_Delete_FullMethodName, "own": LocalReadMethod,
 		"change": pb.KV_Change_FullMethodName}

@@ -28,12 +28,12 @@ func (m *Manager) mustAccessKey(t *testing.T, user, parent string) AccessKey {
 
 func TestAlteredAccessKeyIDs(t *testing.T) {
 	var clock causal.HLC
-	m := newKeyed(t, 1, &clock)
+	m := newManagerWithKey(t, 1, &clock)
 	key := m.mustAccessKey(t, "app", "")
 	id := key.ID
 	invalid := []string{
 		id + "A", id + "\n", id + "=", id + strings.Repeat("A", 1<<20), key.Secret.Reveal(), key.Token.Reveal(),
-		newKeyed(t, 2, &clock).mustAccessKey(t, "app", "").ID,
+		newManagerWithKey(t, 2, &clock).mustAccessKey(t, "app", "").ID,
 	}
 	for i := range id {
 		invalid = append(invalid, id[:i])
@@ -63,7 +63,7 @@ func TestAccessKeyFormat(t *testing.T) {
 }
 
 func TestLongestAccessKey(t *testing.T) {
-	m, user, parent := newKeyed(t, 1, new(causal.HLC)), strings.Repeat("u", 64), ""
+	m, user, parent := newManagerWithKey(t, 1, new(causal.HLC)), strings.Repeat("u", 64), ""
 	if err := m.SetPassword(user, dummyHash.encode()); err != nil {
 		t.Fatal(err)
 	}
@@ -74,7 +74,7 @@ func TestLongestAccessKey(t *testing.T) {
 
 func TestAccessKeysEndWithTheirTokens(t *testing.T) {
 	for _, event := range []string{"none", "new key", "expiry", "password", "rotation", "revocation", "parent"} {
-		m, now := newKeyed(t, 1, new(causal.HLC)), noon
+		m, now := newManagerWithKey(t, 1, new(causal.HLC)), noon
 		parent := m.mustToken(t, "admin", noon, time.Hour)
 		key := m.mustAccessKey(t, "app", parent)
 		var err error

@@ -40,7 +40,7 @@ func TestCopyHasNoKeys(t *testing.T) {
 	if c := m.archivedCopy(t); len(c.Bytes()) != 0 {
 		t.Errorf("the copy of a cluster without users has %d bytes", len(c.Bytes()))
 	}
-	m.must(t, false, readGrant("app", "*"))
+	m.mustGrantOrRevoke(t, false, readGrant("app", "*"))
 	c, err := m.ArchiveCopy()
 	noError(t, err)
 	secret := m.Keys().Proto()[0].GetSecret()
@@ -52,14 +52,14 @@ func TestCopyHasNoKeys(t *testing.T) {
 func TestBackupAt(t *testing.T) {
 	var clock causal.HLC
 	m := newManager(t, 1, &clock, nil)
-	m.must(t, false, readGrant("kept", "*"), readGrant("revoked-before", "*"), readGrant("revoked-after", "*"))
+	m.mustGrantOrRevoke(t, false, readGrant("kept", "*"), readGrant("revoked-before", "*"), readGrant("revoked-after", "*"))
 	noError(t, m.SetPassword("changed-after", "old"))
 	before := m.archivedCopy(t)
-	m.must(t, false, readGrant("archived-late", "*"))
-	m.must(t, true, readGrant("revoked-before", "*"))
+	m.mustGrantOrRevoke(t, false, readGrant("archived-late", "*"))
+	m.mustGrantOrRevoke(t, true, readGrant("revoked-before", "*"))
 	at := clock
-	m.must(t, true, readGrant("revoked-after", "*"))
-	m.must(t, false, readGrant("granted-after", "*"))
+	m.mustGrantOrRevoke(t, true, readGrant("revoked-after", "*"))
+	m.mustGrantOrRevoke(t, false, readGrant("granted-after", "*"))
 	noError(t, m.SetPassword("changed-after", "new"))
 	next := m.archivedCopy(t)
 
@@ -79,7 +79,7 @@ func TestImport(t *testing.T) {
 	var clock causal.HLC
 	oldBuckets := map[string]uint64{"carts": 1, "logs": 2}
 	old := newManager(t, 1, &clock, oldBuckets)
-	old.must(t, false, readGrant("@reader", "carts"), &pb.Grant{To: "app", Role: "reader"},
+	old.mustGrantOrRevoke(t, false, readGrant("@reader", "carts"), &pb.Grant{To: "app", Role: "reader"},
 		readGrant("stale", "logs"), readGrant("fired", "carts"), readGrant("elsewhere", "carts"))
 	oldBuckets["logs"] = 3 // dropped and created again
 	for _, user := range []string{"app", "ann", AdminUser} {
@@ -94,7 +94,7 @@ func TestImport(t *testing.T) {
 	token, err := m.NewToken(AdminUser, now, time.Hour)
 	noError(t, err)
 	noError(t, m.SetPassword("ann", "local"))
-	m.must(t, true, readGrant("fired", "carts"))
+	m.mustGrantOrRevoke(t, true, readGrant("fired", "carts"))
 
 	want := ImportResult{GrantsAdded: 3, PasswordsAdded: 2, KeptPasswords: []string{"ann"},
 		KeptRevocations: []string{"fired"}}
@@ -103,7 +103,7 @@ func TestImport(t *testing.T) {
 		t.Fatalf("the dry run returned %+v, %v, want %+v and no change", got, err, want)
 	}
 	buckets["carts"], buckets["logs"] = 11, 12
-	peer.must(t, true, readGrant("elsewhere", "carts")) // m has not seen this revocation
+	peer.mustGrantOrRevoke(t, true, readGrant("elsewhere", "carts")) // m has not seen this revocation
 	if got, err := m.Import(b, true); err != nil || !reflect.DeepEqual(got, want) {
 		t.Fatalf("Import returned %+v, %v, want %+v", got, err, want)
 	}
@@ -124,7 +124,7 @@ func TestImport(t *testing.T) {
 		t.Error("app must get the archived password, and ann must keep hers")
 	}
 
-	m.must(t, true, &pb.Grant{To: "app"})
+	m.mustGrantOrRevoke(t, true, &pb.Grant{To: "app"})
 	unchanged = m.Fingerprint()
 	if got, err := m.Import(b, true); err != nil || got.GrantsAdded+got.PasswordsAdded != 0 ||
 		m.Fingerprint() != unchanged {
@@ -135,12 +135,12 @@ func TestImport(t *testing.T) {
 func TestImportKeepsLocalRevocations(t *testing.T) {
 	var clock causal.HLC
 	old := newManager(t, 1, &clock, map[string]uint64{"carts": 1})
-	old.must(t, false, readGrant("removed", "*"), readGrant("revoked", "carts"))
+	old.mustGrantOrRevoke(t, false, readGrant("removed", "*"), readGrant("revoked", "carts"))
 	b := BackupAt(clock, old.archivedCopy(t), ArchiveCopy{})
 
 	buckets := map[string]uint64{"carts": 11}
 	m := newManager(t, 2, &clock, buckets)
-	m.must(t, true, &pb.Grant{To: "removed"}, readGrant("revoked", "carts"))
+	m.mustGrantOrRevoke(t, true, &pb.Grant{To: "removed"}, readGrant("revoked", "carts"))
 	buckets["carts"] = 12 // dropped, and created again by the restore
 	got, err := m.Import(b, true)
 	if err != nil || len(m.ListGrants()) != 0 || !slices.Equal(got.KeptRevocations, []string{"removed", "revoked"}) {
@@ -151,12 +151,12 @@ func TestImportKeepsLocalRevocations(t *testing.T) {
 func TestImportReportsNameCollisions(t *testing.T) {
 	var clock causal.HLC
 	old, m := newManager(t, 1, &clock, nil), newManager(t, 2, &clock, nil)
-	old.must(t, false, readGrant("@ops", "*"), readGrant("ann", "*"), readGrant("new", "*"),
+	old.mustGrantOrRevoke(t, false, readGrant("@ops", "*"), readGrant("ann", "*"), readGrant("new", "*"),
 		readGrant("new", "logs*"), readGrant("same", "*"), &pb.Grant{To: "new", Role: "dba"})
 	noError(t, old.SetPassword("bob", "archived"))
 	b := BackupAt(clock, old.archivedCopy(t), ArchiveCopy{})
 
-	m.must(t, false, &pb.Grant{To: "intern", Role: "ops"}, readGrant("@dba", "*"), readGrant("bob", "*"), readGrant("same", "*"))
+	m.mustGrantOrRevoke(t, false, &pb.Grant{To: "intern", Role: "ops"}, readGrant("@dba", "*"), readGrant("bob", "*"), readGrant("same", "*"))
 	noError(t, m.SetPassword("ann", "local"))
 	for _, want := range [][]string{{"@dba", "@ops", "ann", "bob"}, nil} {
 		if got, err := m.Import(b, true); err != nil || !slices.Equal(got.MergedNames, want) {
@@ -169,7 +169,7 @@ func TestImportReportsNameCollisions(t *testing.T) {
 func TestCancelRestoreRequiresAdmin(t *testing.T) {
 	var clock causal.HLC
 	m := newManager(t, 1, &clock, nil)
-	m.must(t, false, &pb.Grant{To: "oncall", Right: pb.Right_RIGHT_OPERATE}, &pb.Grant{To: "dba", Right: pb.Right_RIGHT_ADMIN})
+	m.mustGrantOrRevoke(t, false, &pb.Grant{To: "oncall", Right: pb.Right_RIGHT_OPERATE}, &pb.Grant{To: "dba", Right: pb.Right_RIGHT_ADMIN})
 	may := func(user, id string) bool {
 		return m.Permissions().Authorize(user, pb.Cluster_CancelTask_FullMethodName, &pb.CancelTaskRequest{Id: id}, nil) == nil
 	}

@@ -17,12 +17,12 @@ import (
 	pb "github.com/starling-db/starling/proto/starling/v1"
 )
 
-const good = "correct horse battery"
+const validPassword = "correct horse battery"
 
 // TestLogin sets a user's password, and logs in with correct and incorrect passwords.
 func TestLogin(t *testing.T) {
 	var clock causal.HLC
-	m, now := newKeyed(t, 1, &clock), noon
+	m, now := newManagerWithKey(t, 1, &clock), noon
 	l := NewAuthenticator(m, 8, func() time.Time { return now }, rand.Reader)
 	l.failureDelay = 0
 	set := func(user, password string) error { return l.SetPassword(t.Context(), user, secret.New(password)) }
@@ -35,47 +35,47 @@ func TestLogin(t *testing.T) {
 			t.Errorf("a password of %d bytes: %v", len(bad), err)
 		}
 	}
-	if err := set("@reader", good); !errors.Is(err, ErrUserName) {
+	if err := set("@reader", validPassword); !errors.Is(err, ErrUserName) {
 		t.Errorf("a role has a password: %v", err)
 	}
-	if err := set("ann", good); err != nil {
+	if err := set("ann", validPassword); err != nil {
 		t.Fatal(err)
 	}
-	token, err := login("ann", good)
+	token, err := login("ann", validPassword)
 	if err != nil {
 		t.Fatal(err)
 	}
-	m.wantHolder(t, "after the login", token, now.Add(LoginTTL-time.Second), "ann")
-	m.wantHolder(t, "half a day later", token, now.Add(LoginTTL), "")
-	for _, c := range [][2]string{{"ann", "correct horse batterz"}, {"ann", ""}, {"bob", good}, {"bob", ""}, {"", good}, {"ann", strings.Repeat(good, 100)}} {
+	m.wantTokenUser(t, "after the login", token, now.Add(LoginTTL-time.Second), "ann")
+	m.wantTokenUser(t, "half a day later", token, now.Add(LoginTTL), "")
+	for _, c := range [][2]string{{"ann", "correct horse batterz"}, {"ann", ""}, {"bob", validPassword}, {"bob", ""}, {"", validPassword}, {"ann", strings.Repeat(validPassword, 100)}} {
 		if _, err := login(c[0], c[1]); !errors.Is(err, ErrInvalidCredentials) {
 			t.Errorf("%q logs in with %q: %v", c[0], c[1], err)
 		}
 	}
-	if err := set("ann", good+" staple"); err != nil {
+	if err := set("ann", validPassword+" staple"); err != nil {
 		t.Fatal(err)
 	}
-	m.wantHolder(t, "with the old password", token, now, "")
-	if _, err := login("ann", good); !errors.Is(err, ErrInvalidCredentials) {
+	m.wantTokenUser(t, "with the old password", token, now, "")
+	if _, err := login("ann", validPassword); !errors.Is(err, ErrInvalidCredentials) {
 		t.Errorf("the old password: %v", err)
 	}
-	if _, err := login("ann", good+" staple"); err != nil {
+	if _, err := login("ann", validPassword+" staple"); err != nil {
 		t.Errorf("the new password: %v", err)
 	}
-	m.must(t, true, &pb.Grant{To: "ann"})
-	if _, err := login("ann", good+" staple"); !errors.Is(err, ErrInvalidCredentials) {
+	m.mustGrantOrRevoke(t, true, &pb.Grant{To: "ann"})
+	if _, err := login("ann", validPassword+" staple"); !errors.Is(err, ErrInvalidCredentials) {
 		t.Errorf("after all was revoked: %v", err)
 	}
 }
 
-// TestGuessing checks that the backoff starts at the fifth failure, doubles with each further one,
+// TestLoginBackoff checks that the backoff starts at the fifth failure, doubles with each further one,
 // and is cleared by the correct password.
-func TestGuessing(t *testing.T) {
+func TestLoginBackoff(t *testing.T) {
 	var clock causal.HLC
-	m, now := newKeyed(t, 1, &clock), noon
+	m, now := newManagerWithKey(t, 1, &clock), noon
 	l := NewAuthenticator(m, 1, func() time.Time { return now }, rand.Reader)
 	l.failureDelay = 0
-	if err := l.SetPassword(t.Context(), "ann", secret.New(good)); err != nil {
+	if err := l.SetPassword(t.Context(), "ann", secret.New(validPassword)); err != nil {
 		t.Fatal(err)
 	}
 	try := func(addr, password string) error {
@@ -101,11 +101,11 @@ func TestGuessing(t *testing.T) {
 	for _, want := range []time.Duration{1, 2, 4, 8, 16, 32, 60, 60} {
 		want *= time.Second
 		now = now.Add(want - time.Millisecond)
-		pause, is := errors.AsType[*BackoffError](try("[2001:db8::2]:5000", good)) // same IPv6 network
+		pause, is := errors.AsType[*BackoffError](try("[2001:db8::2]:5000", validPassword)) // same IPv6 network
 		if !is || pause.Remaining != time.Millisecond {
 			t.Errorf("a moment before %v are over: %v", want, pause)
 		}
-		if err := try("192.0.2.1:4000", good); err != nil {
+		if err := try("192.0.2.1:4000", validPassword); err != nil {
 			t.Errorf("from elsewhere: %v", err)
 		}
 		now = now.Add(time.Millisecond)
@@ -114,7 +114,7 @@ func TestGuessing(t *testing.T) {
 		}
 	}
 	now = now.Add(maxBackoff)
-	if err := try(addr, good); err != nil {
+	if err := try(addr, validPassword); err != nil {
 		t.Fatal(err)
 	}
 	if err := try(addr, "wrong"); !errors.Is(err, ErrInvalidCredentials) {
@@ -135,7 +135,7 @@ func TestGuessing(t *testing.T) {
 // that all others are served.
 func TestConcurrentLoginLimit(t *testing.T) {
 	var clock causal.HLC
-	l := NewAuthenticator(newKeyed(t, 1, &clock), 1, func() time.Time { return noon }, rand.Reader)
+	l := NewAuthenticator(newManagerWithKey(t, 1, &clock), 1, func() time.Time { return noon }, rand.Reader)
 	l.hashSem <- struct{}{} // simulate a password hash that never finishes
 	l.hashAdmission.tryAdmit("", maxHashWaiters)
 	waiting := func() int {
@@ -148,14 +148,14 @@ func TestConcurrentLoginLimit(t *testing.T) {
 	var running sync.WaitGroup
 	for i := range maxHashWaiters {
 		running.Go(func() {
-			_, err := l.Login(ctx, fmt.Sprint("user", i), fmt.Sprintf("192.0.2.%d:4000", i/(maxHashWaiters/16)), secret.New(good))
+			_, err := l.Login(ctx, fmt.Sprint("user", i), fmt.Sprintf("192.0.2.%d:4000", i/(maxHashWaiters/16)), secret.New(validPassword))
 			errs <- err
 		})
 	}
 	for waiting() <= maxHashWaiters {
 		time.Sleep(time.Millisecond)
 	}
-	if _, err := l.Login(ctx, "ann", "192.0.2.1:4000", secret.New(good)); !errors.Is(err, ErrTooManyLogins) {
+	if _, err := l.Login(ctx, "ann", "192.0.2.1:4000", secret.New(validPassword)); !errors.Is(err, ErrTooManyLogins) {
 		t.Errorf("one too many: %v", err)
 	}
 	cancel()

@@ -16,7 +16,7 @@ import (
 
 func TestRevokeToken(t *testing.T) {
 	var clock causal.HLC
-	m, peer := newKeyed(t, 1, &clock), newManager(t, 2, &clock, nil)
+	m, peer := newManagerWithKey(t, 1, &clock), newManager(t, 2, &clock, nil)
 	issue := func(user string, parent Token) Token {
 		token, err := m.NewChildToken(user, parent.Text.Reveal(), noon, time.Hour)
 		noError(t, err)
@@ -29,7 +29,7 @@ func TestRevokeToken(t *testing.T) {
 	noError(t, m.RevokeToken(revoked.ID, false))
 
 	// Every other kind of update must preserve the revocation.
-	m.must(t, false, &pb.Grant{To: "app", Right: pb.Right_RIGHT_VIEW})
+	m.mustGrantOrRevoke(t, false, &pb.Grant{To: "app", Right: pb.Right_RIGHT_VIEW})
 	noError(t, m.SetPassword("ann", ""))
 	noError(t, m.RotateKeys(noon, rand.Reader))
 	_, err := m.Import(&Backup{grants: []grant{{grantee: "bob", permission: pb.Right_RIGHT_VIEW}}}, true)
@@ -40,39 +40,39 @@ func TestRevokeToken(t *testing.T) {
 	noError(t, err)
 
 	for _, node := range []*Manager{m, peer, restarted} {
-		node.wantHolder(t, "the parent", root.Text.Reveal(), noon, "admin")
-		node.wantHolder(t, "a token with the same user and lifetime", twin.Text.Reveal(), noon, "admin")
-		node.wantHolder(t, "the revoked token", revoked.Text.Reveal(), noon, "")
-		node.wantHolder(t, "its child", child.Text.Reveal(), noon, "")
-		node.wantHolder(t, "its grandchild", grandchild.Text.Reveal(), noon, "")
+		node.wantTokenUser(t, "the parent", root.Text.Reveal(), noon, "admin")
+		node.wantTokenUser(t, "a token with the same user and lifetime", twin.Text.Reveal(), noon, "admin")
+		node.wantTokenUser(t, "the revoked token", revoked.Text.Reveal(), noon, "")
+		node.wantTokenUser(t, "its child", child.Text.Reveal(), noon, "")
+		node.wantTokenUser(t, "its grandchild", grandchild.Text.Reveal(), noon, "")
 	}
 	noError(t, m.RevokeToken(root.ID, false))
-	m.wantHolder(t, "the twin of a revoked token", twin.Text.Reveal(), noon, "admin")
+	m.wantTokenUser(t, "the twin of a revoked token", twin.Text.Reveal(), noon, "admin")
 }
 
 // Releases without token IDs issue tokens that have only the first three claims.
 func TestRevokeTokenOfOlderRelease(t *testing.T) {
 	var clock causal.HLC
-	m := newKeyed(t, 1, &clock)
+	m := newManagerWithKey(t, 1, &clock)
 	claims, err := proto.Marshal(&pb.TokenClaims{User: "app", ExpiresMs: noon.Add(time.Hour).UnixMilli()})
 	noError(t, err)
 	token := "slt1_" + tokenEncoding.EncodeToString(append(claims, computeMAC(m.Keys()[0].Derive("logins"), claims)...))
-	m.wantHolder(t, "before the revocation", token, noon, "app")
+	m.wantTokenUser(t, "before the revocation", token, noon, "app")
 	id, err := m.ResolveTokenID(token, false, noon)
 	noError(t, err)
 	noError(t, m.RevokeToken(id, false))
-	m.wantHolder(t, "after the revocation", token, noon, "")
+	m.wantTokenUser(t, "after the revocation", token, noon, "")
 }
 
 func TestLongestTokenChain(t *testing.T) {
 	var clock causal.HLC
-	m, user, parent := newKeyed(t, 1, &clock), strings.Repeat("u", 64), ""
+	m, user, parent := newManagerWithKey(t, 1, &clock), strings.Repeat("u", 64), ""
 	noError(t, m.SetPassword(user, ""))
 	for range maxTokenAncestors + 1 {
 		token, err := m.NewChildToken(user, parent, noon, time.Hour)
 		noError(t, err)
 		parent = token.Text.Reveal()
-		m.wantHolder(t, "a token in the chain", parent, noon, user)
+		m.wantTokenUser(t, "a token in the chain", parent, noon, user)
 	}
 	if _, err := m.NewChildToken(user, parent, noon, time.Hour); !errors.Is(err, ErrTokenChainTooLong) {
 		t.Errorf("got %v, want ErrTokenChain", err)
@@ -81,7 +81,7 @@ func TestLongestTokenChain(t *testing.T) {
 
 func TestInvalidTokenIDs(t *testing.T) {
 	var clock causal.HLC
-	m := newKeyed(t, 1, &clock)
+	m := newManagerWithKey(t, 1, &clock)
 	id := tokenID{expiresMs: noon.UnixMilli(), user: "app"}.String()
 	if got, err := m.ResolveTokenID(id, true, noon); got != id || err != nil {
 		t.Fatalf("ResolveTokenID(%s) = %s, %v", id, got, err)
@@ -104,7 +104,7 @@ func TestInvalidTokenIDs(t *testing.T) {
 
 func TestOnlyAdminsRevokeWithoutValidToken(t *testing.T) {
 	var clock causal.HLC
-	m := newKeyed(t, 1, &clock)
+	m := newManagerWithKey(t, 1, &clock)
 	superseded := m.mustToken(t, "ann", noon, time.Hour)
 	noError(t, m.SetPassword("ann", ""))
 	revoked := m.mustToken(t, "app", noon, time.Hour)
@@ -131,7 +131,7 @@ func TestOnlyAdminsRevokeWithoutValidToken(t *testing.T) {
 
 func TestRevocationsExpire(t *testing.T) {
 	var clock causal.HLC
-	m, peer := newKeyed(t, 1, &clock), newManager(t, 2, &clock, nil)
+	m, peer := newManagerWithKey(t, 1, &clock), newManager(t, 2, &clock, nil)
 	empty := m.Fingerprint()
 	token, err := m.NewToken("app", noon, time.Hour)
 	noError(t, err)
@@ -141,7 +141,7 @@ func TestRevocationsExpire(t *testing.T) {
 	noError(t, m.RevokeToken(token.ID, false))
 	noError(t, peer.Merge(m.EncodedDocument()))
 	noError(t, m.DropExpiredRevocations(token.Expires.Add(revocationRetention)))
-	m.wantHolder(t, "with the clock set back", token.Text.Reveal(), noon, "")
+	m.wantTokenUser(t, "with the clock set back", token.Text.Reveal(), noon, "")
 
 	noError(t, m.DropExpiredRevocations(token.Expires.Add(revocationRetention+time.Minute)))
 	noError(t, m.Merge(peer.EncodedDocument()))
@@ -150,12 +150,12 @@ func TestRevocationsExpire(t *testing.T) {
 	}
 	noError(t, m.DropExpiredRevocations(noon))
 	noError(t, m.Merge(peer.EncodedDocument()))
-	m.wantHolder(t, "after a clock jump was corrected", token.Text.Reveal(), noon, "")
+	m.wantTokenUser(t, "after a clock jump was corrected", token.Text.Reveal(), noon, "")
 }
 
 func TestRevocationsAreBounded(t *testing.T) {
 	var clock causal.HLC
-	m, count := newKeyed(t, 1, &clock), uint64(0)
+	m, count := newManagerWithKey(t, 1, &clock), uint64(0)
 	newID := func(user string) string {
 		count++
 		return tokenID{noon.UnixMilli(), [8]byte(binary.BigEndian.AppendUint64(nil, count)), user}.String()

@@ -18,22 +18,22 @@ import (
 // fleet is a set of nodes that sync their permissions over a network that can be partitioned into
 // two halves.
 type fleet struct {
-	nodes []*Manager
-	share []*Syncer
-	mu    sync.Mutex
-	cut   bool
+	nodes       []*Manager
+	syncers     []*Syncer
+	mu          sync.Mutex
+	partitioned bool
 }
 
 func (f *fleet) reaches(i, j int) bool {
 	f.mu.Lock()
 	defer f.mu.Unlock()
-	return !f.cut || i%2 == j%2
+	return !f.partitioned || i%2 == j%2
 }
 
-func (f *fleet) setCut(cut bool) {
+func (f *fleet) setPartitioned(cut bool) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
-	f.cut = cut
+	f.partitioned = cut
 }
 
 // fleetPeers is one node's connection to the rest of a fleet.
@@ -52,12 +52,12 @@ func (p fleetPeers) PullAccess(_ context.Context, from ring.NodeID) ([]byte, err
 	return p.f.nodes[from[0]-1].EncodedDocument(), nil
 }
 
-// tell simulates the pings that node i sends to all others, every two seconds and after a change.
-func (f *fleet) tell(i int) {
+// pingAll simulates the pings that node i sends to all others, every two seconds and after a change.
+func (f *fleet) pingAll(i int) {
 	for j := range f.nodes {
 		if i != j && f.reaches(i, j) {
-			f.share[j].ObserveFingerprint(ring.NodeID{byte(i + 1)}, f.nodes[i].Fingerprint())
-			f.share[i].ObserveFingerprint(ring.NodeID{byte(j + 1)}, f.nodes[j].Fingerprint())
+			f.syncers[j].ObserveFingerprint(ring.NodeID{byte(i + 1)}, f.nodes[i].Fingerprint())
+			f.syncers[i].ObserveFingerprint(ring.NodeID{byte(j + 1)}, f.nodes[j].Fingerprint())
 		}
 	}
 }
@@ -78,18 +78,18 @@ func TestRevocationsSpread(t *testing.T) {
 		for i := range nodes {
 			m := newManager(t, byte(i+1), &clock, nil)
 			m.opts.Clock = shared
-			m.opts.OnChange = func() { running.Go(func() { f.tell(i) }) }
+			m.opts.OnChange = func() { running.Go(func() { f.pingAll(i) }) }
 			f.nodes = append(f.nodes, m)
-			f.share = append(f.share, NewSyncer(SyncerOptions{
+			f.syncers = append(f.syncers, NewSyncer(SyncerOptions{
 				Manager: m, Log: slog.New(slog.DiscardHandler), Rand: rand.New(rand.NewPCG(uint64(i), 1)),
 				Peers: fleetPeers{f, i},
 			}))
 		}
 		for i := range nodes {
-			running.Go(func() { f.share[i].Run(ctx) })
+			running.Go(func() { f.syncers[i].Run(ctx) })
 			running.Go(func() {
 				for ctx.Err() == nil {
-					f.tell(i)
+					f.pingAll(i)
 					time.Sleep(2 * time.Second)
 				}
 			})
@@ -110,17 +110,17 @@ func TestRevocationsSpread(t *testing.T) {
 				t.Errorf("%s: %d nodes allow it after two seconds, want %d", what, got, want)
 			}
 		}
-		f.nodes[7].must(t, false, grant)
+		f.nodes[7].mustGrantOrRevoke(t, false, grant)
 		within("given", nodes)
-		f.nodes[3].must(t, true, grant)
+		f.nodes[3].mustGrantOrRevoke(t, true, grant)
 		within("taken", 0)
-		f.nodes[4].must(t, false, grant)
+		f.nodes[4].mustGrantOrRevoke(t, false, grant)
 		within("given again", nodes)
-		f.setCut(true)
-		f.nodes[3].must(t, true, grant)
+		f.setPartitioned(true)
+		f.nodes[3].mustGrantOrRevoke(t, true, grant)
 		within("taken on one side", nodes/2)
-		f.nodes[4].must(t, false, grant)
-		f.setCut(false)
+		f.nodes[4].mustGrantOrRevoke(t, false, grant)
+		f.setPartitioned(false)
 		time.Sleep(5 * time.Second) // wait for the next ping, and for retries of failed pulls
 		within("whole again", 0)
 	})

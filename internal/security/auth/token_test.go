@@ -14,8 +14,8 @@ import (
 // noon is when these tests begin.
 var noon = time.Date(2026, 5, 1, 12, 0, 0, 0, time.UTC)
 
-// newKeyed returns a Manager with an active signing key.
-func newKeyed(t *testing.T, self byte, clock *causal.HLC) *Manager {
+// newManagerWithKey returns a Manager with an active signing key.
+func newManagerWithKey(t *testing.T, self byte, clock *causal.HLC) *Manager {
 	t.Helper()
 	m := newManager(t, self, clock, nil)
 	if err := m.RotateKeys(noon.Add(-time.Hour), rand.Reader); err != nil {
@@ -33,8 +33,8 @@ func (m *Manager) mustToken(t *testing.T, user string, now time.Time, ttl time.D
 	return token.Text.Reveal()
 }
 
-// wantHolder checks that a token authenticates the user want, or is rejected if want is empty.
-func (m *Manager) wantHolder(t *testing.T, what, token string, now time.Time, want string) {
+// wantTokenUser checks that a token authenticates the user want, or is rejected if want is empty.
+func (m *Manager) wantTokenUser(t *testing.T, what, token string, now time.Time, want string) {
 	t.Helper()
 	if got, err := m.VerifyToken(token, now); got != want || (err == nil) != (want != "") {
 		t.Errorf("%s: it is that of %q, %v; want %q", what, got, err, want)
@@ -44,9 +44,9 @@ func (m *Manager) wantHolder(t *testing.T, what, token string, now time.Time, wa
 // TestForgedTokens checks that a token is rejected if any single byte or its length is changed.
 func TestForgedTokens(t *testing.T) {
 	var clock causal.HLC
-	m := newKeyed(t, 1, &clock)
+	m := newManagerWithKey(t, 1, &clock)
 	token := m.mustToken(t, "app", noon, time.Hour)
-	m.wantHolder(t, "as it was made", token, noon, "app")
+	m.wantTokenUser(t, "as it was made", token, noon, "app")
 	for i := range token {
 		for c := range 256 {
 			forged := token[:i] + string([]byte{byte(c)}) + token[i+1:]
@@ -57,19 +57,19 @@ func TestForgedTokens(t *testing.T) {
 	}
 	for _, forged := range []string{"", TokenPrefix, token[:len(token)-1], token + "A", token + "\n", token + "=", " " + token, strings.TrimPrefix(token, TokenPrefix),
 		TokenPrefix + strings.Repeat("A", 43), token + strings.Repeat("A", 1<<20)} {
-		m.wantHolder(t, "changed", forged, noon, "")
+		m.wantTokenUser(t, "changed", forged, noon, "")
 	}
-	if other := newKeyed(t, 2, &clock); other != nil {
-		other.wantHolder(t, "of another cluster", token, noon, "")
+	if other := newManagerWithKey(t, 2, &clock); other != nil {
+		other.wantTokenUser(t, "of another cluster", token, noon, "")
 	}
 }
 
 func TestTokensExpire(t *testing.T) {
 	var clock causal.HLC
-	m := newKeyed(t, 1, &clock)
+	m := newManagerWithKey(t, 1, &clock)
 	token := m.mustToken(t, "app", noon, time.Minute)
-	m.wantHolder(t, "a moment before", token, noon.Add(time.Minute-time.Millisecond), "app")
-	m.wantHolder(t, "then", token, noon.Add(time.Minute), "")
+	m.wantTokenUser(t, "a moment before", token, noon.Add(time.Minute-time.Millisecond), "app")
+	m.wantTokenUser(t, "then", token, noon.Add(time.Minute), "")
 	for _, ttl := range []time.Duration{-time.Hour, 0, time.Second - 1, MaxTokenTTL + 1} {
 		if _, err := m.NewToken("app", noon, ttl); err == nil {
 			t.Errorf("a token counts for %v", ttl)
@@ -94,7 +94,7 @@ func TestTokensAndKeys(t *testing.T) {
 		t.Fatal(err)
 	}
 	first := m.mustToken(t, "app", noon, MaxTokenTTL) // the key is not in use yet
-	m.wantHolder(t, "of the first key", first, noon, "app")
+	m.wantTokenUser(t, "of the first key", first, noon, "app")
 	day := noon.Add(24 * time.Hour)
 	if err := m.RotateKeys(day, rand.Reader); err != nil {
 		t.Fatal(err)
@@ -114,7 +114,7 @@ func TestTokensAndKeys(t *testing.T) {
 		{"it was made while the old key was in use", second, used.Add(tokenKeyGracePeriod), ""},
 		{"it was made with the new key", third, used.Add(tokenKeyGracePeriod), "app"},
 	} {
-		m.wantHolder(t, c.what, c.token, c.now, c.want)
+		m.wantTokenUser(t, c.what, c.token, c.now, c.want)
 	}
 }
 
@@ -122,7 +122,7 @@ func TestTokensAndKeys(t *testing.T) {
 // issuers had not observed it.
 func TestRevokedTokens(t *testing.T) {
 	var clock causal.HLC
-	a := newKeyed(t, 1, &clock)
+	a := newManagerWithKey(t, 1, &clock)
 	b := newManager(t, 2, &clock, nil)
 	both := func() {
 		t.Helper()
@@ -135,30 +135,30 @@ func TestRevokedTokens(t *testing.T) {
 	}
 	both()
 	before, other := a.mustToken(t, "app", noon, time.Hour), a.mustToken(t, "ann", noon, time.Hour)
-	b.wantHolder(t, "made by another node", before, noon, "app")
-	a.must(t, true, &pb.Grant{To: "app", Right: pb.Right_RIGHT_VIEW})
-	a.wantHolder(t, "one right less", before, noon, "app")
+	b.wantTokenUser(t, "made by another node", before, noon, "app")
+	a.mustGrantOrRevoke(t, true, &pb.Grant{To: "app", Right: pb.Right_RIGHT_VIEW})
+	a.wantTokenUser(t, "one right less", before, noon, "app")
 
-	a.must(t, true, &pb.Grant{To: "app"})
-	a.wantHolder(t, "all was revoked", before, noon, "")
-	a.wantHolder(t, "all was revoked from another user", other, noon, "ann")
+	a.mustGrantOrRevoke(t, true, &pb.Grant{To: "app"})
+	a.wantTokenUser(t, "all was revoked", before, noon, "")
+	a.wantTokenUser(t, "all was revoked from another user", other, noon, "ann")
 	clock += 1000
 	late := b.mustToken(t, "app", noon, time.Hour) // b has not seen the revocation
-	b.wantHolder(t, "not heard of yet", late, noon, "app")
+	b.wantTokenUser(t, "not heard of yet", late, noon, "app")
 	after := a.mustToken(t, "app", noon, time.Hour)
-	b.wantHolder(t, "made by a node that knows more", after, noon, "app")
+	b.wantTokenUser(t, "made by a node that knows more", after, noon, "app")
 	both()
 	for _, m := range []*Manager{a, b} {
-		m.wantHolder(t, "by a node that had not heard", late, noon, "")
-		m.wantHolder(t, "made since", after, noon, "app")
+		m.wantTokenUser(t, "by a node that had not heard", late, noon, "")
+		m.wantTokenUser(t, "made since", after, noon, "app")
 	}
 	if err := a.SetPassword("app", "some hash"); err != nil {
 		t.Fatal(err)
 	}
-	a.wantHolder(t, "there is another password", after, noon, "")
+	a.wantTokenUser(t, "there is another password", after, noon, "")
 }
 
-func BenchmarkHolder(b *testing.B) {
+func BenchmarkVerifyToken(b *testing.B) {
 	keys := keyring.Ring{}.Union(keyring.Key{CreatedMs: 1})
 	d, err := Document{keys: keys}.withEncoding()
 	if err != nil {

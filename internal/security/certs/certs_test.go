@@ -24,8 +24,8 @@ type directory struct {
 	// The node's stored metadata, and the addresses of the issuers that it knows.
 	meta    map[string][]byte
 	issuers []string
-	// signs is the Manager that serves Sign requests. It is nil until serve is called.
-	signs *Manager
+	// signingManager is the Manager that serves Sign requests. It is nil until serve is called.
+	signingManager *Manager
 }
 
 func newDirectory(t *testing.T) *directory {

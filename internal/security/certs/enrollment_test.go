@@ -41,14 +41,14 @@ func (d *directory) serve() string {
 	pb.RegisterClusterServer(server, signer{k: k})
 	go func() { _ = server.Serve(listener) }()
 	d.t.Cleanup(server.Stop)
-	d.signs = k
+	d.signingManager = k
 	return listener.Addr().String()
 }
 
-// look reloads the certificate directory of the signing node.
-func (d *directory) look() {
+// reloadSigner reloads the certificate directory of the signing node.
+func (d *directory) reloadSigner() {
 	d.t.Helper()
-	if _, err := d.signs.Reload(d.t.Context()); err != nil {
+	if _, err := d.signingManager.Reload(d.t.Context()); err != nil {
 		d.t.Fatal(err)
 	}
 }
@@ -58,8 +58,8 @@ func (d *directory) token(n identity.Name, addrs ...string) []byte {
 	return []byte(identity.Ticket{KeyPair: d.issue(n, time.Hour), Authorities: d.ca.Cert, Addrs: addrs}.Encode() + "\n")
 }
 
-// newcomer returns the directory of a new node, which contains only a join token.
-func newcomer(t *testing.T, token []byte) *directory {
+// newJoiningDirectory returns the directory of a new node, which contains only a join token.
+func newJoiningDirectory(t *testing.T, token []byte) *directory {
 	t.Helper()
 	d := &directory{t: t, path: t.TempDir(), now: noon, meta: map[string][]byte{}}
 	d.write(JoinTokenFile, token)
@@ -68,7 +68,7 @@ func newcomer(t *testing.T, token []byte) *directory {
 
 // A node enrolls with a join token, keeps its certificate across restarts, renews it, and follows a
 // CA rotation.
-func TestJoined(t *testing.T) {
+func TestEnrollment(t *testing.T) {
 	authority := newDirectory(t)
 	addr := authority.serve()
 	plain := newDirectory(t) // a node without the CA key
@@ -80,7 +80,7 @@ func TestJoined(t *testing.T) {
 	plain.write(NodeKeyFile, pair.Key)
 
 	token := authority.token(node("n4"), plain.serve(), addr)
-	d := newcomer(t, token)
+	d := newJoiningDirectory(t, token)
 	k, err := d.open()
 	if err != nil {
 		t.Fatal(err)
@@ -105,7 +105,7 @@ func TestJoined(t *testing.T) {
 	}
 	at := func(after time.Duration) {
 		d.now, authority.now = noon.Add(after), noon.Add(after)
-		authority.look()
+		authority.reloadSigner()
 	}
 	at(issuedCertTTL/3*2 - time.Hour)
 	look("before two thirds", false)
@@ -117,10 +117,10 @@ func TestJoined(t *testing.T) {
 
 	next := newDirectory(t)
 	authority.write(CACertFile, append(bytes.Clone(authority.ca.Cert), next.ca.Cert...))
-	authority.look()
+	authority.reloadSigner()
 	look("with a second CA", true)
 	authority.write(CAKeyFile, next.ca.Key)
-	authority.look()
+	authority.reloadSigner()
 	if changed, err := k.Reload(t.Context()); changed || err == nil || !strings.Contains(err.Error(), "starling cert token --name n4 and save it as join.token") {
 		t.Errorf("when the second CA signs: changed %v, %v", changed, err)
 	}
@@ -128,7 +128,7 @@ func TestJoined(t *testing.T) {
 	d.write(JoinTokenFile, next.token(node("n4"), addr))
 	look("with a token of the second CA", true)
 	authority.write(CACertFile, next.ca.Cert)
-	authority.look()
+	authority.reloadSigner()
 	look("without the first CA", true)
 	look("after the change", false)
 	if _, err := identity.LoadAuthority(k.current.Load().enrollment.Authorities, authority.ca.Key); err == nil {
@@ -150,7 +150,7 @@ func TestJoined(t *testing.T) {
 // changes nothing.
 func TestNewToken(t *testing.T) {
 	first, second := newDirectory(t), newDirectory(t)
-	d := newcomer(t, first.token(node("n4"), first.serve()))
+	d := newJoiningDirectory(t, first.token(node("n4"), first.serve()))
 	k, err := d.open()
 	if err != nil {
 		t.Fatal(err)
@@ -199,7 +199,7 @@ func TestInvalidTokens(t *testing.T) {
 		{name: "nobody there", token: authority.token(node("n4"), closed.Addr().String()), want: "connection refused", waits: true},
 	} {
 		t.Run(c.name, func(t *testing.T) {
-			d := newcomer(t, c.token)
+			d := newJoiningDirectory(t, c.token)
 			d.now = noon.Add(c.after)
 			k := &Manager{opts: d.options()}
 			found, err := k.readDir()

@@ -26,8 +26,8 @@ func mustOpen(d *directory) *Manager {
 // Both kinds of automatic certificate are renewed when Validity says so, with 30 days left.
 func TestValidityOfRenewedCertificates(t *testing.T) {
 	issuer := newDirectory(t)
-	enrolled := newcomer(t, issuer.token(node("n4"), issuer.serve()))
-	managers := map[string]*Manager{"self-issued": issuer.signs, "enrolled": mustOpen(enrolled)}
+	enrolled := newJoiningDirectory(t, issuer.token(node("n4"), issuer.serve()))
+	managers := map[string]*Manager{"self-issued": issuer.signingManager, "enrolled": mustOpen(enrolled)}
 	for now := noon; now.Before(noon.Add(130 * day)); now = now.Add(4*day + time.Hour) {
 		issuer.now, enrolled.now = now, now
 		for name, k := range managers {

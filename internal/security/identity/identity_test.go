@@ -37,7 +37,7 @@ func newAuthority(t *testing.T, cluster string) (*Authority, *x509.CertPool) {
 	return a, roots
 }
 
-func (a *Authority) issued(t *testing.T, n Name, hosts ...string) []*x509.Certificate {
+func (a *Authority) mustIssue(t *testing.T, n Name, hosts ...string) []*x509.Certificate {
 	t.Helper()
 	pair, err := a.Issue(n, hosts, noon, 24*time.Hour)
 	if err != nil {
@@ -50,7 +50,7 @@ func (a *Authority) issued(t *testing.T, n Name, hosts ...string) []*x509.Certif
 	return certs
 }
 
-func TestHolder(t *testing.T) {
+func TestTrustPolicyVerify(t *testing.T) {
 	ours, roots := newAuthority(t, "shop")
 	theirs, _ := newAuthority(t, "shop")
 	at := func(after time.Duration) TrustPolicy {
@@ -63,17 +63,17 @@ func TestHolder(t *testing.T) {
 		after time.Duration
 		want  string // part of the error; empty: none
 	}{
-		{"node", ours.issued(t, n4, "10.0.0.4", "n4.example.com"), Node, 0, ""},
-		{"user", ours.issued(t, app), User, 0, ""},
-		{"all nodes", ours.issued(t, Name{"shop", Node, WildcardName}), Node, 0, ""},
-		{"with a clock that is behind", ours.issued(t, n4), Node, -59 * time.Minute, ""},
+		{"node", ours.mustIssue(t, n4, "10.0.0.4", "n4.example.com"), Node, 0, ""},
+		{"user", ours.mustIssue(t, app), User, 0, ""},
+		{"all nodes", ours.mustIssue(t, Name{"shop", Node, WildcardName}), Node, 0, ""},
+		{"with a clock that is behind", ours.mustIssue(t, n4), Node, -59 * time.Minute, ""},
 		{"nobody", nil, Node, 0, "no certificate"},
-		{"user as node", ours.issued(t, app), Node, 0, `belongs to user "app", but a node certificate is required`},
-		{"node as user", ours.issued(t, n4), User, 0, `belongs to node "n4", but a user certificate is required`},
-		{"other CA", theirs.issued(t, n4), Node, 0, "not signed by a CA in ca.crt"},
-		{"other cluster", ours.issued(t, Name{"test", Node, "n4"}), Node, 0, `for cluster "test", expected "shop"`},
-		{"expired", ours.issued(t, n4), Node, 25 * time.Hour, "expired at 2030-01-03T12:00:00Z (current time: 2030-01-03T13:00:00Z"},
-		{"to come", ours.issued(t, n4), Node, -2 * time.Hour, "check the clocks of both machines"},
+		{"user as node", ours.mustIssue(t, app), Node, 0, `belongs to user "app", but a node certificate is required`},
+		{"node as user", ours.mustIssue(t, n4), User, 0, `belongs to node "n4", but a user certificate is required`},
+		{"other CA", theirs.mustIssue(t, n4), Node, 0, "not signed by a CA in ca.crt"},
+		{"other cluster", ours.mustIssue(t, Name{"test", Node, "n4"}), Node, 0, `for cluster "test", expected "shop"`},
+		{"expired", ours.mustIssue(t, n4), Node, 25 * time.Hour, "expired at 2030-01-03T12:00:00Z (current time: 2030-01-03T13:00:00Z"},
+		{"to come", ours.mustIssue(t, n4), Node, -2 * time.Hour, "check the clocks of both machines"},
 	} {
 		holder, err := at(c.after).Verify(c.shown, c.kind)
 		switch {
@@ -172,7 +172,7 @@ func TestInvalidNames(t *testing.T) {
 }
 
 // A CA file may contain several certificates during a CA rotation.
-func TestLoadAuthorityOfSeveral(t *testing.T) {
+func TestLoadAuthorityFromBundle(t *testing.T) {
 	first, err := NewAuthority("shop", noon)
 	if err != nil {
 		t.Fatal(err)

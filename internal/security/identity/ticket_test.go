@@ -68,7 +68,7 @@ func TestRenew(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	shown := a.issued(t, n4, "n4.example.com", "10.0.0.4")[0]
+	shown := a.mustIssue(t, n4, "n4.example.com", "10.0.0.4")[0]
 	text, err := a.Renew(shown, public, noon, 90*24*time.Hour)
 	if err != nil {
 		t.Fatal(err)
@@ -83,7 +83,7 @@ func TestRenew(t *testing.T) {
 		t.Errorf("%v, %v, %v, %v", holder, err, next[0].DNSNames, next[0].IPAddresses)
 	}
 	for _, name := range []Name{app, {"shop", Node, WildcardName}} {
-		if _, err := a.Renew(a.issued(t, name)[0], public, noon, time.Hour); err == nil {
+		if _, err := a.Renew(a.mustIssue(t, name)[0], public, noon, time.Hour); err == nil {
 			t.Errorf("%v was renewed", name)
 		}
 	}

@@ -8,15 +8,15 @@ import (
 	"time"
 )
 
-var began = time.UnixMilli(1_700_000_000_000)
+var startTime = time.UnixMilli(1_700_000_000_000)
 
-func made(after time.Duration, secret byte) Key {
-	return Key{CreatedMs: began.Add(after).UnixMilli(), Secret: [SecretSize]byte{secret}}
+func keyCreatedAfter(after time.Duration, secret byte) Key {
+	return Key{CreatedMs: startTime.Add(after).UnixMilli(), Secret: [SecretSize]byte{secret}}
 }
 
 func TestKeyActivation(t *testing.T) {
 	const fading = 5 * time.Minute
-	first, second := made(0, 1), made(time.Hour, 2)
+	first, second := keyCreatedAfter(0, 1), keyCreatedAfter(time.Hour, 2)
 	r := Ring{}.Union(first).Union(second)
 	for _, c := range []struct {
 		at    time.Duration
@@ -34,7 +34,7 @@ func TestKeyActivation(t *testing.T) {
 		{time.Hour + time.Minute, r, 2, 2, true},
 		{time.Hour + 6*time.Minute, r, 2, 1, true},
 	} {
-		now := began.Add(c.at)
+		now := startTime.Add(c.at)
 		k, ok := c.ring.Active(now)
 		if k.Secret[0] != c.inUse || ok != (c.inUse > 0) || len(c.ring.AcceptedKeys(now, fading)) != c.valid ||
 			c.ring.KeyRequired(now, fading) != c.alone {
@@ -44,12 +44,12 @@ func TestKeyActivation(t *testing.T) {
 	}
 }
 
-// TestRingsAgree checks that the merge order does not affect the result, even beyond maxKeys.
-func TestRingsAgree(t *testing.T) {
+// TestUnionIsOrderIndependent checks that the merge order does not affect the result, even beyond maxKeys.
+func TestUnionIsOrderIndependent(t *testing.T) {
 	rng := rand.New(rand.NewPCG(1, 1))
 	var all Ring
 	for i := range 2 * maxKeys {
-		all = append(all, made(time.Duration(rng.IntN(maxKeys))*time.Second, byte(i)))
+		all = append(all, keyCreatedAfter(time.Duration(rng.IntN(maxKeys))*time.Second, byte(i)))
 	}
 	want := Ring{}.Union(all...)
 	if len(want) != maxKeys || !slices.IsSortedFunc(want, func(a, b Key) int { return int(b.CreatedMs - a.CreatedMs) }) {
@@ -68,15 +68,15 @@ func TestRingsAgree(t *testing.T) {
 }
 
 func TestDerivedKeysDiffer(t *testing.T) {
-	k, err := New(began, bytes.NewReader(make([]byte, SecretSize)))
-	if err != nil || k.CreatedMs != began.UnixMilli() {
+	k, err := New(startTime, bytes.NewReader(make([]byte, SecretSize)))
+	if err != nil || k.CreatedMs != startTime.UnixMilli() {
 		t.Fatal(k, err)
 	}
 	a, b := k.Derive("a"), k.Derive("b")
 	if len(a) != SecretSize || bytes.Equal(a, b) || bytes.Equal(a, k.Secret[:]) || !bytes.Equal(a, k.Derive("a")) {
 		t.Errorf("%x and %x", a, b)
 	}
-	if _, err := New(began, bytes.NewReader(nil)); err == nil {
+	if _, err := New(startTime, bytes.NewReader(nil)); err == nil {
 		t.Error("a key without randomness")
 	}
 }

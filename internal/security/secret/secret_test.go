@@ -9,8 +9,8 @@ import (
 	"testing"
 )
 
-// TestHidden checks that formatting or logging a struct never reveals a secret in it.
-func TestHidden(t *testing.T) {
+// TestSecretIsRedacted checks that formatting or logging a struct never reveals a secret in it.
+func TestSecretIsRedacted(t *testing.T) {
 	type login struct {
 		User     string
 		Password Text

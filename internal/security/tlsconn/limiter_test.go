@@ -16,7 +16,7 @@ import (
 func TestIdleHandshakesHoldNoSlot(t *testing.T) {
 	ca := newCA(t)
 	name := func(n string) identity.Name { return identity.Name{Cluster: "shop", Kind: identity.Node, Name: n} }
-	l := layerOf(t, ca, name("n2"), false)
+	l := newTestLayer(t, ca, name("n2"), false)
 	var late atomic.Int32
 	l.HandshakeLimiter = NewHandshakeLimiter(1, time.Minute, func() { late.Add(1) })
 	addr := echo(t, l)
@@ -33,7 +33,7 @@ func TestIdleHandshakesHoldNoSlot(t *testing.T) {
 		}
 	}
 	for range 3 {
-		if said, _, err := hello(t, layerOf(t, ca, name("n1"), false), addr); err != nil || said != "n1" {
+		if said, _, err := hello(t, newTestLayer(t, ca, name("n1"), false), addr); err != nil || said != "n1" {
 			t.Fatalf("%q, %v", said, err)
 		}
 	}

@@ -16,8 +16,8 @@ import (
 	"github.com/starling-db/starling/internal/security/identity"
 )
 
-// layerOf returns a Layer with a certificate for n that trusts only the issuing CA.
-func layerOf(t *testing.T, ca identity.KeyPair, n identity.Name, optional bool) *Layer {
+// newTestLayer returns a Layer with a certificate for n that trusts only the issuing CA.
+func newTestLayer(t *testing.T, ca identity.KeyPair, n identity.Name, optional bool) *Layer {
 	t.Helper()
 	authority, err := identity.LoadAuthority(ca.Cert, ca.Key)
 	if err != nil {
@@ -96,24 +96,24 @@ func dialTCP(ctx context.Context, addr string) (net.Conn, error) {
 func TestModes(t *testing.T) {
 	ca := newCA(t)
 	name := func(n string) identity.Name { return identity.Name{Cluster: "shop", Kind: identity.Node, Name: n} }
-	stranger := layerOf(t, newCA(t), name("x"), false)
+	stranger := newTestLayer(t, newCA(t), name("x"), false)
 	for _, c := range []struct {
 		name           string
 		server, client *Layer
 		works, secured bool
 	}{
 		{"off, off", nil, nil, true, false},
-		{"off, accept", nil, layerOf(t, ca, name("n1"), true), true, false},
-		{"off, require", nil, layerOf(t, ca, name("n1"), false), false, false},
-		{"accept, off", layerOf(t, ca, name("n2"), true), nil, true, false},
-		{"accept, accept", layerOf(t, ca, name("n2"), true), layerOf(t, ca, name("n1"), true), true, true},
-		{"accept, require", layerOf(t, ca, name("n2"), true), layerOf(t, ca, name("n1"), false), true, true},
-		{"require, off", layerOf(t, ca, name("n2"), false), nil, false, false},
-		{"require, accept", layerOf(t, ca, name("n2"), false), layerOf(t, ca, name("n1"), true), true, true},
-		{"require, require", layerOf(t, ca, name("n2"), false), layerOf(t, ca, name("n1"), false), true, true},
-		{"require, another CA", layerOf(t, ca, name("n2"), false), stranger, false, false},
-		{"require, a user", layerOf(t, ca, name("n2"), false), layerOf(t, ca, identity.Name{Cluster: "shop", Kind: identity.User, Name: "admin"}, false), false, false},
-		{"require, another cluster", layerOf(t, ca, name("n2"), false), layerOf(t, ca, identity.Name{Cluster: "test", Kind: identity.Node, Name: "n1"}, false), false, false},
+		{"off, accept", nil, newTestLayer(t, ca, name("n1"), true), true, false},
+		{"off, require", nil, newTestLayer(t, ca, name("n1"), false), false, false},
+		{"accept, off", newTestLayer(t, ca, name("n2"), true), nil, true, false},
+		{"accept, accept", newTestLayer(t, ca, name("n2"), true), newTestLayer(t, ca, name("n1"), true), true, true},
+		{"accept, require", newTestLayer(t, ca, name("n2"), true), newTestLayer(t, ca, name("n1"), false), true, true},
+		{"require, off", newTestLayer(t, ca, name("n2"), false), nil, false, false},
+		{"require, accept", newTestLayer(t, ca, name("n2"), false), newTestLayer(t, ca, name("n1"), true), true, true},
+		{"require, require", newTestLayer(t, ca, name("n2"), false), newTestLayer(t, ca, name("n1"), false), true, true},
+		{"require, another CA", newTestLayer(t, ca, name("n2"), false), stranger, false, false},
+		{"require, a user", newTestLayer(t, ca, name("n2"), false), newTestLayer(t, ca, identity.Name{Cluster: "shop", Kind: identity.User, Name: "admin"}, false), false, false},
+		{"require, another cluster", newTestLayer(t, ca, name("n2"), false), newTestLayer(t, ca, identity.Name{Cluster: "test", Kind: identity.Node, Name: "n1"}, false), false, false},
 	} {
 		t.Run(c.name, func(t *testing.T) {
 			said, conn, err := hello(t, c.client, echo(t, c.server))
@@ -156,13 +156,13 @@ func hello(t *testing.T, l *Layer, addr string) (string, net.Conn, error) {
 
 // A handshake timeout must not cause a fallback to plaintext, because an unresponsive node may
 // still support TLS.
-func TestSilenceIsNotPlaintext(t *testing.T) {
+func TestNoPlaintextFallbackOnTimeout(t *testing.T) {
 	listener, err := net.Listen("tcp", "127.0.0.1:0")
 	if err != nil {
 		t.Fatal(err)
 	}
 	defer func() { _ = listener.Close() }()
-	l := layerOf(t, newCA(t), identity.Name{Cluster: "shop", Kind: identity.Node, Name: "n1"}, true)
+	l := newTestLayer(t, newCA(t), identity.Name{Cluster: "shop", Kind: identity.Node, Name: "n1"}, true)
 	ctx, cancel := context.WithTimeout(t.Context(), 50*time.Millisecond)
 	defer cancel()
 	dials := 0
@@ -179,7 +179,7 @@ func TestSilenceIsNotPlaintext(t *testing.T) {
 // not block other clients.
 func TestListener(t *testing.T) {
 	ca := newCA(t)
-	l := layerOf(t, ca, identity.Name{Cluster: "shop", Kind: identity.Node, Name: "n2"}, true)
+	l := newTestLayer(t, ca, identity.Name{Cluster: "shop", Kind: identity.Node, Name: "n2"}, true)
 	listener, err := net.Listen("tcp", "127.0.0.1:0")
 	if err != nil {
 		t.Fatal(err)
@@ -197,7 +197,7 @@ func TestListener(t *testing.T) {
 		}
 		defer func() { _ = silent.Close() }()
 	}
-	client := &http.Client{Transport: &http.Transport{TLSClientConfig: layerOf(t, ca, identity.Name{Cluster: "shop", Kind: identity.Node, Name: "n1"}, true).Client}}
+	client := &http.Client{Transport: &http.Transport{TLSClientConfig: newTestLayer(t, ca, identity.Name{Cluster: "shop", Kind: identity.Node, Name: "n1"}, true).Client}}
 	defer client.CloseIdleConnections()
 	for url, want := range map[string]string{"http://" + addr: ".", "https://" + addr: "n1."} {
 		reply, err := client.Get(url)
@@ -212,10 +212,10 @@ func TestListener(t *testing.T) {
 }
 
 // CloseUntrusted closes only the connections whose certificates are no longer trusted.
-func TestRecheck(t *testing.T) {
+func TestCloseUntrusted(t *testing.T) {
 	ca := newCA(t)
 	name := func(n string) identity.Name { return identity.Name{Cluster: "shop", Kind: identity.Node, Name: n} }
-	server := layerOf(t, ca, name("n2"), true)
+	server := newTestLayer(t, ca, name("n2"), true)
 	believed, verify := "n1 n3", server.Server.VerifyConnection
 	server.Server.VerifyConnection = func(s tls.ConnectionState) error {
 		holder, err := identity.FromCertificate(s.PeerCertificates[0])
@@ -237,7 +237,7 @@ func TestRecheck(t *testing.T) {
 				_, _ = io.Copy(c, c)
 			}
 		}()
-		conns[n] = tls.Client(near, layerOf(t, ca, name(n), false).Client)
+		conns[n] = tls.Client(near, newTestLayer(t, ca, name(n), false).Client)
 		if err := errors.Join(conns[n].SetDeadline(time.Now().Add(time.Minute)), conns[n].Handshake(), <-accepted); err != nil {
 			t.Fatal(err)
 		}

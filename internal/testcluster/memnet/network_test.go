@@ -13,8 +13,8 @@ import (
 
 const a, b = "10.0.0.1:7402", "10.0.0.2:7402"
 
-// pair returns a network with two nodes.
-func pair(t *testing.T, o Options) (*Network, *Transport, *Transport) {
+// newTransportPair returns a network with two nodes.
+func newTransportPair(t *testing.T, o Options) (*Network, *Transport, *Transport) {
 	t.Helper()
 	n := New(o)
 	ta, err := n.Listen(a)
@@ -28,9 +28,9 @@ func pair(t *testing.T, o Options) (*Network, *Transport, *Transport) {
 	return n, ta, tb
 }
 
-func TestPacketsTakeTheirTime(t *testing.T) {
+func TestPacketLatency(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		_, from, to := pair(t, Options{MinLatency: 10 * time.Millisecond, MaxLatency: 20 * time.Millisecond})
+		_, from, to := newTransportPair(t, Options{MinLatency: 10 * time.Millisecond, MaxLatency: 20 * time.Millisecond})
 		start := time.Now()
 		buf := []byte("hello")
 		if _, err := from.WriteTo(buf, b); err != nil {
@@ -45,7 +45,7 @@ func TestPacketsTakeTheirTime(t *testing.T) {
 }
 
 func TestLoss(t *testing.T) {
-	n, from, to := pair(t, Options{Rand: rand.New(rand.NewPCG(1, 1)), Loss: 0.3})
+	n, from, to := newTransportPair(t, Options{Rand: rand.New(rand.NewPCG(1, 1)), Loss: 0.3})
 	for range 1000 {
 		if _, err := from.WriteTo([]byte("x"), b); err != nil {
 			t.Fatal(err)
@@ -62,9 +62,9 @@ func TestLoss(t *testing.T) {
 	}
 }
 
-func TestCutsHaveADirection(t *testing.T) {
+func TestOneWayPartition(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		n, ta, tb := pair(t, Options{})
+		n, ta, tb := newTransportPair(t, Options{})
 		near, err := ta.DialTimeout(b, time.Second)
 		if err != nil {
 			t.Fatal(err)
@@ -109,9 +109,9 @@ func TestCutsHaveADirection(t *testing.T) {
 	})
 }
 
-func TestKillAndReturn(t *testing.T) {
+func TestKillAndRestart(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		n, ta, tb := pair(t, Options{})
+		n, ta, tb := newTransportPair(t, Options{})
 		near, err := ta.DialTimeout(b, time.Second)
 		if err != nil {
 			t.Fatal(err)
@@ -143,7 +143,7 @@ func TestKillAndReturn(t *testing.T) {
 }
 
 func TestQueuesAreBounded(t *testing.T) {
-	_, from, to := pair(t, Options{})
+	_, from, to := newTransportPair(t, Options{})
 	for range 2 * packetQueueLen {
 		_, _ = from.WriteTo([]byte("x"), b)
 	}
@@ -164,7 +164,7 @@ func TestQueuesAreBounded(t *testing.T) {
 }
 
 func TestAddresses(t *testing.T) {
-	n, ta, _ := pair(t, Options{})
+	n, ta, _ := newTransportPair(t, Options{})
 	for _, addr := range []string{a, "localhost:1", "10.0.0.1"} {
 		if _, err := n.Listen(addr); err == nil {
 			t.Errorf("listened on %s", addr)

@@ -67,14 +67,14 @@ func TestWalk(t *testing.T) {
 	}
 }
 
-// received is an Incoming that records a copy of its input, because it must not retain the
+// recordingIncoming is an Incoming that records a copy of its input, because it must not retain the
 // original.
-type received struct {
+type recordingIncoming struct {
 	b   []byte
 	err error
 }
 
-func (r *received) Receive(b []byte) error {
+func (r *recordingIncoming) Receive(b []byte) error {
 	r.b = bytes.Clone(b)
 	return r.err
 }
@@ -83,7 +83,7 @@ func TestCodec(t *testing.T) {
 	c := NewCodec()
 	// The message may be split across buffers.
 	pieces := mem.BufferSlice{mem.SliceBuffer("hello, "), mem.SliceBuffer("world")}
-	var in received
+	var in recordingIncoming
 	if err := c.Unmarshal(pieces, &in); err != nil || string(in.b) != "hello, world" {
 		t.Errorf("%q, %v", in.b, err)
 	}
@@ -141,7 +141,7 @@ func TestFrames(t *testing.T) {
 }
 
 // Frames are filled in order, up to the count and byte limits. An oversized message is sent alone.
-func TestFit(t *testing.T) {
+func TestBatchSize(t *testing.T) {
 	for _, test := range []struct {
 		waiting      []int
 		count, total int
@@ -185,7 +185,7 @@ func FuzzWalk(f *testing.F) {
 }
 
 // A RawMessage reports its size and decodes like any other message.
-func TestArrived(t *testing.T) {
+func TestRawMessage(t *testing.T) {
 	want := &pb.GetRequest{Bucket: strings.Repeat("b", 100_000)}
 	data, err := NewCodec().Marshal(want)
 	if err != nil {
@@ -206,7 +206,7 @@ func TestArrived(t *testing.T) {
 
 // A TrackedMessage encodes like any other message. OnRelease is called exactly once, when gRPC
 // releases the buffer.
-func TestLeaving(t *testing.T) {
+func TestTrackedMessage(t *testing.T) {
 	for _, size := range []int{0, 10, 100_000} {
 		m, left := &pb.GetRequest{Bucket: strings.Repeat("b", size)}, 0
 		got, err := NewCodec().Marshal(&TrackedMessage{Message: m, OnRelease: func() { left++ }})

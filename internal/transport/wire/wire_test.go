@@ -150,7 +150,7 @@ func TestRandomMessages(t *testing.T) {
 
 // The common messages must take the fast path. A codec that always fell back to the standard one
 // would pass the other tests.
-func TestByHand(t *testing.T) {
+func TestCommonMessagesUseFastPath(t *testing.T) {
 	for name, m := range samples() {
 		b, err := proto.Marshal(m)
 		if err != nil {
@@ -211,7 +211,7 @@ func TestNil(t *testing.T) {
 }
 
 // A string that is not UTF-8 is an error, as it is for the generated code.
-func TestEncodeRefuses(t *testing.T) {
+func TestEncodeRejectsInvalidUTF8(t *testing.T) {
 	for _, m := range []proto.Message{
 		&pb.Frame{Replies: []*pb.PeerReply{{Error: &pb.PeerError{Message: "\xff"}}}}, &pb.GetRequest{Bucket: "\xff"},
 	} {

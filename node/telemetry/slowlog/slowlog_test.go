@@ -12,7 +12,7 @@ import (
 	pb "github.com/starling-db/starling/proto/starling/v1"
 )
 
-func TestKeptAndLogged(t *testing.T) {
+func TestRetentionAndLogRateLimit(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var log bytes.Buffer
 		s := New(slog.New(slog.NewTextHandler(&log, nil)))
@@ -34,7 +34,7 @@ func TestKeptAndLogged(t *testing.T) {
 	})
 }
 
-func TestWaitedFor(t *testing.T) {
+func TestDescribeWaits(t *testing.T) {
 	const ms = 1000
 	replica := func(node, action string, asked, answered uint64, outcome string) *pb.ReplicaTrace {
 		return &pb.ReplicaTrace{Node: node, Action: action, AskedUs: asked * ms, AnsweredUs: answered * ms, Outcome: outcome}

@@ -79,7 +79,7 @@ coordinate,write n3,110µs,800µs,`; got != want {
 	}
 }
 
-func TestFollow(t *testing.T) {
+func TestShouldSample(t *testing.T) {
 	never, always := newExporter(t, "127.0.0.1:1", 0), newExporter(t, "127.0.0.1:1", 1)
 	followed := 0
 	for range 10 * maxParentSampledPerSecond {

@@ -2,16 +2,16 @@ package consensus
 
 import "testing"
 
-// blobs is an in-memory metadata store.
-type blobs map[string][]byte
+// mapMetaStore is an in-memory metadata store.
+type mapMetaStore map[string][]byte
 
-func (b blobs) SetMeta(name string, value []byte) error { b[name] = value; return nil }
-func (b blobs) Meta(name string) ([]byte, error)        { return b[name], nil }
+func (b mapMetaStore) SetMeta(name string, value []byte) error { b[name] = value; return nil }
+func (b mapMetaStore) Meta(name string) ([]byte, error)        { return b[name], nil }
 
 // TestAbstention checks that a node that may have lost promises abstains until a majority has
 // reported its epochs and two epochs past the highest are committed.
 func TestAbstention(t *testing.T) {
-	disk := blobs{}
+	disk := mapMetaStore{}
 	var a abstention
 	restart := func() {
 		t.Helper()

@@ -16,9 +16,9 @@ import (
 	"github.com/starling-db/starling/ring"
 )
 
-// TestDecides commits a sequence of epochs from different proposers, one of which is not an
+// TestSequentialProposals commits a sequence of epochs from different proposers, one of which is not an
 // acceptor, and checks that the original members learn each epoch.
-func TestDecides(t *testing.T) {
+func TestSequentialProposals(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := newTestCluster(t, 3, 2, nil)
 		begun := w.begin(w.epoch(0), 0, 1, 2, 3)
@@ -55,7 +55,7 @@ func TestCompetingProposers(t *testing.T) {
 			rng := rand.New(rand.NewPCG(seed, 4))
 			size := 3 + 2*rng.IntN(2)
 			w := newTestCluster(t, size, 0, nil)
-			w.rng, w.loss, w.again, w.slow = rng, 0.2*rng.Float64(), 0.3, 200*time.Millisecond
+			w.rng, w.lossRate, w.duplicateRate, w.maxLatency = rng, 0.2*rng.Float64(), 0.3, 200*time.Millisecond
 			first := w.epoch(0)
 			wishes := []*ring.Epoch{w.begin(first, 0, 1), w.begin(first, 1, 2), w.begin(first, 0, 2)}[:2+rng.IntN(2)]
 			errs := make([]error, len(wishes))
@@ -101,7 +101,7 @@ func TestMinority(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := newTestCluster(t, 5, 1, nil)
 		e := w.begin(w.epoch(0), 0, 1)
-		w.change(func() { w.dead[nodeID(2)], w.dead[nodeID(3)], w.dead[nodeID(4)] = true, true, true })
+		w.withLock(func() { w.dead[nodeID(2)], w.dead[nodeID(3)], w.dead[nodeID(4)] = true, true, true })
 		for _, at := range []int{0, 5} {
 			var m *NoMajorityError
 			start := time.Now()
@@ -114,7 +114,7 @@ func TestMinority(t *testing.T) {
 		if raw, err := w.nodes[0].store.Meta(acceptorRecordName); raw != nil || err != nil {
 			t.Error("a refusal has left a promise")
 		}
-		w.change(func() { w.cut, w.dead = w.dead, w.cut })
+		w.withLock(func() { w.partitioned, w.dead = w.dead, w.partitioned })
 		for _, at := range []int{0, 5} {
 			start := time.Now()
 			_, err := w.propose(at, e, 10*time.Second)
@@ -125,13 +125,13 @@ func TestMinority(t *testing.T) {
 		if w.epoch(0).Number != 0 || w.epoch(1).Number != 0 {
 			t.Error("a minority has decided")
 		}
-		w.change(func() { clear(w.cut); w.cut[nodeID(0)] = true })
+		w.withLock(func() { clear(w.partitioned); w.partitioned[nodeID(0)] = true })
 		other := w.begin(w.epoch(2), 2, 3)
 		if _, err := w.propose(3, other, time.Minute); err != nil && !errors.Is(err, ErrProposalLost) {
 			t.Errorf("the majority: %v", err)
 		}
 		// The previously partitioned node learns the chosen epoch when it proposes.
-		w.change(func() { clear(w.cut) })
+		w.withLock(func() { clear(w.partitioned) })
 		if _, err := w.propose(0, e, time.Minute); !equal(w.epoch(0), w.epoch(3)) || err != nil &&
 			!errors.Is(err, ErrProposalLost) {
 			t.Errorf("the one that was away: %v", err)
@@ -144,7 +144,7 @@ func TestMinority(t *testing.T) {
 func TestMemberDown(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := newTestCluster(t, 3, 0, nil)
-		w.change(func() { w.dead[nodeID(2)] = true })
+		w.withLock(func() { w.dead[nodeID(2)] = true })
 		begun := w.begin(w.epoch(0), 0, 1)
 		aborted := must(begun.Abort())
 		for _, e := range []*ring.Epoch{begun, aborted} {
@@ -152,7 +152,7 @@ func TestMemberDown(t *testing.T) {
 				t.Fatal(err)
 			}
 		}
-		w.change(func() { clear(w.dead); w.dead[nodeID(1)] = true })
+		w.withLock(func() { clear(w.dead); w.dead[nodeID(1)] = true })
 		if w.epoch(2).Number != 0 {
 			t.Fatal("it was not away")
 		}
@@ -161,7 +161,7 @@ func TestMemberDown(t *testing.T) {
 			t.Fatal(err)
 		}
 		// A node that proposes for an epoch number that is already decided learns the winner.
-		w.change(func() { clear(w.dead) })
+		w.withLock(func() { clear(w.dead) })
 		if w.epoch(1).Number >= 3 {
 			t.Fatal("node 1 was not away")
 		}
@@ -177,7 +177,7 @@ func TestMemberDown(t *testing.T) {
 func TestAbstaining(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := newTestCluster(t, 3, 0, nil)
-		w.change(func() { w.nodes[0].abstains = true })
+		w.withLock(func() { w.nodes[0].abstains = true })
 		e := w.begin(w.epoch(0), 0, 1)
 		ask := &pb.Decide{Step: pb.Decide_STEP_PREPARE, Instance: 1, Counter: 1}
 		if _, err := w.nodes[0].d.Handle(t.Context(), nodeID(1), ask); !errors.Is(err, ErrAbstains) {
@@ -189,18 +189,18 @@ func TestAbstaining(t *testing.T) {
 		if raw, _ := w.nodes[0].store.Meta(acceptorRecordName); raw != nil {
 			t.Error("it has promised something")
 		}
-		w.change(func() { w.nodes[1].abstains, w.nodes[2].abstains = true, true })
+		w.withLock(func() { w.nodes[1].abstains, w.nodes[2].abstains = true, true })
 		if _, err := w.propose(0, must(e.Abort()), 5*time.Second); !errors.Is(err, ErrOutcomeUnknown) {
 			t.Errorf("when all abstain: %v", err)
 		}
 	})
 }
 
-// TestClosing checks that Close ends an in-flight proposal with ErrOutcomeUnknown.
-func TestClosing(t *testing.T) {
+// TestCloseDuringProposal checks that Close ends an in-flight proposal with ErrOutcomeUnknown.
+func TestCloseDuringProposal(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := newTestCluster(t, 3, 0, nil)
-		w.change(func() { w.cut[nodeID(1)], w.cut[nodeID(2)] = true, true })
+		w.withLock(func() { w.partitioned[nodeID(1)], w.partitioned[nodeID(2)] = true, true })
 		done := make(chan error)
 		go func() {
 			_, err := w.nodes[0].d.Propose(context.Background(), w.begin(w.epoch(0), 0, 1))
@@ -225,7 +225,7 @@ func TestClosing(t *testing.T) {
 func TestRecordForLaterInstance(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := newTestCluster(t, 3, 0, nil)
-		w.change(func() { w.dead[nodeID(2)] = true }) // forces node 1 into the quorum
+		w.withLock(func() { w.dead[nodeID(2)] = true }) // forces node 1 into the quorum
 		old := w.nodes[1].m.EncodedDocument()
 		begun := w.begin(w.epoch(0), 0, 1)
 		for _, e := range []*ring.Epoch{begun, must(begun.Abort())} {

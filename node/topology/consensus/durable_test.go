@@ -47,18 +47,18 @@ func newDurableCluster(t *testing.T, members int) (w *testCluster, restart func(
 func TestCrashes(t *testing.T) {
 	crashed := 0
 	for _, c := range crashPoints() {
-		t.Run(fmt.Sprintf("node %d, %s %d, after %v", c.node, c.document, c.left, c.after), func(t *testing.T) {
+		t.Run(fmt.Sprintf("node %d, %s %d, after %v", c.node, c.metaKey, c.writesLeft, c.after), func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				w, restart := newDurableCluster(t, 3)
 				first := w.epoch(0)
-				p := w.nodes[c.node].plug
+				p := w.nodes[c.node].crashStore
 				p.mu.Lock()
-				p.name, p.left, p.after = c.document, c.left, c.after
+				p.name, p.writesLeft, p.after = c.metaKey, c.writesLeft, c.after
 				p.mu.Unlock()
 				mine, theirs := w.begin(first, 0, 1), w.begin(first, 1, 2)
-				w.change(func() { w.dead[nodeID(1)] = true }) // forces nodes 0 and 2 into the quorum
+				w.withLock(func() { w.dead[nodeID(1)] = true }) // forces nodes 0 and 2 into the quorum
 				got, err := w.propose(0, mine, 20*time.Second)
-				w.change(func() { clear(w.dead) })
+				w.withLock(func() { clear(w.dead) })
 				if err == nil && !equal(got, mine) || err != nil && !errors.Is(err, ErrOutcomeUnknown) &&
 					!errors.Is(err, ErrAcceptorStopped) {
 					t.Fatalf("the first: %v", err)
@@ -101,10 +101,10 @@ func TestCrashes(t *testing.T) {
 }
 
 type crashPoint struct {
-	node     int
-	document string
-	left     int
-	after    bool
+	node       int
+	metaKey    string
+	writesLeft int
+	after      bool
 }
 
 // crashPoints returns the points before and after persisting the promise, the accepted value and

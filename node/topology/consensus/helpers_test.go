@@ -29,47 +29,47 @@ var (
 
 func nodeID(i int) ring.NodeID { return ring.NodeID{0: 0x60, 15: byte(i + 1)} }
 
-// memory is an in-memory metadata.Store whose writes survive simulated restarts.
-type memory struct {
+// memStore is an in-memory metadata.Store whose writes survive simulated restarts.
+type memStore struct {
 	mu   sync.Mutex
 	meta map[string][]byte
 }
 
-func (s *memory) SetMeta(name string, value []byte) error {
+func (s *memStore) SetMeta(name string, value []byte) error {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	s.meta[name] = bytes.Clone(value)
 	return nil
 }
 
-func (s *memory) Meta(name string) ([]byte, error) {
+func (s *memStore) Meta(name string) ([]byte, error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	return s.meta[name], nil
 }
 
-func (*memory) BindToCluster([16]byte, string) error { return nil }
+func (*memStore) BindToCluster([16]byte, string) error { return nil }
 
 // crashingStore wraps a store and simulates a process crash at a chosen write, either before or
 // after that write takes effect.
 type crashingStore struct {
 	metadata.Store
-	mu    sync.Mutex
-	name  string // only writes to this metadata key are counted
-	left  int    // writes left before the crash; negative for no crash
-	after bool
-	ended bool
+	mu         sync.Mutex
+	name       string // only writes to this metadata key are counted
+	writesLeft int    // writes left before the crash; negative for no crash
+	after      bool
+	hasCrashed bool
 }
 
 func (p *crashingStore) SetMeta(name string, value []byte) error {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	if p.ended {
+	if p.hasCrashed {
 		return errCrashed
 	}
-	if name == p.name && p.left >= 0 {
-		if p.left--; p.left < 0 {
-			p.ended = true
+	if name == p.name && p.writesLeft >= 0 {
+		if p.writesLeft--; p.writesLeft < 0 {
+			p.hasCrashed = true
 			if !p.after {
 				return errCrashed
 			}
@@ -82,16 +82,16 @@ func (p *crashingStore) SetMeta(name string, value []byte) error {
 func (p *crashingStore) down() bool {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	return p.ended
+	return p.hasCrashed
 }
 
 type testNode struct {
-	id       ring.NodeID
-	store    metadata.Store
-	plug     *crashingStore
-	m        *metadata.Manager
-	d        *Decider
-	abstains bool
+	id         ring.NodeID
+	store      metadata.Store
+	crashStore *crashingStore
+	m          *metadata.Manager
+	d          *Decider
+	abstains   bool
 }
 
 // testCluster is a set of nodes on a simulated network that drops, delays and duplicates messages.
@@ -100,27 +100,27 @@ type testCluster struct {
 	hlc   causal.HLC
 	nodes []*testNode
 
-	mu    sync.Mutex
-	rng   *rand.Rand
-	loss  float64
-	again float64
-	slow  time.Duration
-	dead  map[ring.NodeID]bool // unreachable and reported as dead
-	cut   map[ring.NodeID]bool // unreachable but still reported as alive
+	mu            sync.Mutex
+	rng           *rand.Rand
+	lossRate      float64
+	duplicateRate float64
+	maxLatency    time.Duration
+	dead          map[ring.NodeID]bool // unreachable and reported as dead
+	partitioned   map[ring.NodeID]bool // unreachable but still reported as alive
 }
 
 // newTestCluster starts the given numbers of members and non-members. All of them have the cluster
 // metadata.
 func newTestCluster(t *testing.T, members, others int, stores func(i int) metadata.Store) *testCluster {
 	t.Helper()
-	w := &testCluster{t: t, rng: rand.New(rand.NewPCG(5, uint64(members))), dead: map[ring.NodeID]bool{}, cut: map[ring.NodeID]bool{}}
+	w := &testCluster{t: t, rng: rand.New(rand.NewPCG(5, uint64(members))), dead: map[ring.NodeID]bool{}, partitioned: map[ring.NodeID]bool{}}
 	e := ring.Genesis(layout(t, nil, 0, numbers(members)...))
 	doc, err := proto.Marshal(&pb.ClusterDocument{Name: "test", ClusterId: clusterID, Epochs: map[uint64][]byte{0: ring.AppendEpoch(nil, e)}})
 	if err != nil {
 		t.Fatal(err)
 	}
 	for i := range members + others {
-		n := &testNode{id: nodeID(i), store: &memory{meta: map[string][]byte{}}}
+		n := &testNode{id: nodeID(i), store: &memStore{meta: map[string][]byte{}}}
 		if stores != nil {
 			n.store = stores(i)
 		}
@@ -147,9 +147,9 @@ func (w *testCluster) start(i int) {
 		n.d.Close()
 		n.m.Close()
 	}
-	n.plug = &crashingStore{Store: n.store, left: -1}
+	n.crashStore = &crashingStore{Store: n.store, writesLeft: -1}
 	m, err := metadata.New(metadata.Options{
-		ID: n.id, Cluster: "test", Store: n.plug, Rand: rand.NewChaCha8([32]byte{byte(i)}),
+		ID: n.id, Cluster: "test", Store: n.crashStore, Rand: rand.NewChaCha8([32]byte{byte(i)}),
 		Clock: w, Peers: metadataPeers{w: w, self: n.id},
 	})
 	if err != nil {
@@ -157,7 +157,7 @@ func (w *testCluster) start(i int) {
 	}
 	link := deciderLink{w, n}
 	d, err := New(Options{
-		ID: n.id, Store: n.plug, Metadata: m, Liveness: link, Abstainer: link, Peers: link,
+		ID: n.id, Store: n.crashStore, Metadata: m, Liveness: link, Abstainer: link, Peers: link,
 		Rand: rand.New(rand.NewPCG(9, uint64(i))),
 	})
 	if err != nil {
@@ -188,8 +188,8 @@ func deliver[Reply proto.Message](
 ) (none Reply, err error) {
 	hop := func() bool {
 		w.mu.Lock()
-		lost := w.cut[from] || w.cut[to] || w.dead[from] || w.dead[to] || w.rng.Float64() < w.loss
-		took := time.Duration(w.rng.Int64N(int64(w.slow) + 1))
+		lost := w.partitioned[from] || w.partitioned[to] || w.dead[from] || w.dead[to] || w.rng.Float64() < w.lossRate
+		took := time.Duration(w.rng.Int64N(int64(w.maxLatency) + 1))
 		w.mu.Unlock()
 		timer := time.NewTimer(took)
 		defer timer.Stop()
@@ -211,9 +211,9 @@ func deliver[Reply proto.Message](
 			at = &c
 		}
 	}
-	twice := w.rng.Float64() < w.again
+	twice := w.rng.Float64() < w.duplicateRate
 	w.mu.Unlock()
-	if at == nil || at.plug.down() {
+	if at == nil || at.crashStore.down() {
 		return none, fmt.Errorf("node %s: %w", to, errCrashed)
 	}
 	if !hop() {
@@ -225,7 +225,7 @@ func deliver[Reply proto.Message](
 			w.t.Errorf("a doubled message: %v", failed)
 		}
 	}
-	if at.plug.down() {
+	if at.crashStore.down() {
 		return none, fmt.Errorf("node %s: %w", to, errCrashed)
 	}
 	if !hop() {
@@ -282,8 +282,8 @@ func equal(a, b *ring.Epoch) bool {
 	return bytes.Equal(ring.AppendEpoch(nil, a), ring.AppendEpoch(nil, b))
 }
 
-// change calls f with the cluster's mutex held, so that f can change the injected faults.
-func (w *testCluster) change(f func()) {
+// withLock calls f with the cluster's mutex held, so that f can change the injected faults.
+func (w *testCluster) withLock(f func()) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	f()

@@ -12,8 +12,8 @@ import (
 	"github.com/starling-db/starling/ring"
 )
 
-// TestHandle checks that invalid requests are rejected and leave the acceptor's state unchanged.
-func TestHandle(t *testing.T) {
+// TestHandleRejectsInvalidRequests checks that invalid requests are rejected and leave the acceptor's state unchanged.
+func TestHandleRejectsInvalidRequests(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := newTestCluster(t, 3, 1, nil)
 		d := w.nodes[0].d

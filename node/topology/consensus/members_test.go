@@ -12,10 +12,10 @@ import (
 	"github.com/starling-db/starling/ring"
 )
 
-// TestChangeOfMembers checks that pending bucket creations are resolved before a membership change,
+// TestMembershipChangeKeepsBuckets checks that pending bucket creations are resolved before a membership change,
 // and that one that cannot be resolved does not block it. A node that installs the epoch must know
 // the buckets known to its acceptors.
-func TestChangeOfMembers(t *testing.T) {
+func TestMembershipChangeKeepsBuckets(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := newTestCluster(t, 3, 2, nil)
 		begun := w.begin(w.epoch(0), 2, 3, 4)
@@ -24,14 +24,14 @@ func TestChangeOfMembers(t *testing.T) {
 		}
 		time.Sleep(5 * time.Second)
 		// Create two buckets. The first attempt gets no replies and leaves a reservation behind.
-		w.change(func() { w.cut[nodeID(1)] = true })
+		w.withLock(func() { w.partitioned[nodeID(1)] = true })
 		ctx, cancel := context.WithTimeout(t.Context(), 5*time.Second)
 		defer cancel()
 		if _, _, err := w.nodes[1].m.Catalog().Create(ctx, &pb.Bucket{Name: "open", N: 1}); !errors.Is(err,
 			metadata.ErrNoMajority) {
 			t.Fatalf("create while cut off: %v", err)
 		}
-		w.change(func() { clear(w.cut) })
+		w.withLock(func() { clear(w.partitioned) })
 		known, _, err := w.nodes[0].m.Catalog().Create(t.Context(), &pb.Bucket{Name: "known", N: 2})
 		if err != nil {
 			t.Fatal(err)
@@ -58,7 +58,7 @@ func TestChangeOfMembers(t *testing.T) {
 func TestBucketsBeforeRebalance(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := newTestCluster(t, 3, 0, nil)
-		w.change(func() { w.cut[nodeID(2)] = true })
+		w.withLock(func() { w.partitioned[nodeID(2)] = true })
 		if _, _, err := w.nodes[0].m.Catalog().Create(t.Context(), &pb.Bucket{Name: "late", N: 3}); err != nil {
 			t.Fatal(err)
 		}
@@ -66,7 +66,7 @@ func TestBucketsBeforeRebalance(t *testing.T) {
 		if _, err := w.nodes[0].m.Catalog().Alter(t.Context(), &pb.AlterBucketRequest{Name: "late", W: one}); err != nil {
 			t.Fatal(err)
 		}
-		w.change(func() { clear(w.cut); w.dead[nodeID(0)] = true })
+		w.withLock(func() { clear(w.partitioned); w.dead[nodeID(0)] = true })
 		if _, known := w.nodes[2].m.Snapshot().Bucket("late"); known {
 			t.Fatal("it was not away")
 		}
@@ -89,19 +89,19 @@ func TestResolveReservations(t *testing.T) {
 			t.Fatal(err)
 		}
 		time.Sleep(5 * time.Second)
-		w.change(func() { w.cut[nodeID(0)] = true })
+		w.withLock(func() { w.partitioned[nodeID(0)] = true })
 		ctx, cancel := context.WithTimeout(t.Context(), 5*time.Second)
 		defer cancel()
 		if _, _, err := w.nodes[0].m.Catalog().Create(ctx, &pb.Bucket{Name: "open", N: 1}); !errors.Is(err,
 			metadata.ErrNoMajority) {
 			t.Fatal(err)
 		}
-		w.change(func() { clear(w.cut) })
+		w.withLock(func() { clear(w.partitioned) })
 		accept := &pb.Decide{Step: pb.Decide_STEP_ACCEPT, Instance: 2, Counter: 1, Value: ring.AppendEpoch(nil, must(begun.Commit()))}
 		if reply, err := w.nodes[0].d.Handle(t.Context(), nodeID(1), accept); err != nil || reply.GetKind() != pb.DecideReply_KIND_UNSETTLED {
 			t.Fatalf("asked to accept: %v, %v", reply.GetKind(), err)
 		}
-		w.change(func() { w.dead[nodeID(2)] = true })
+		w.withLock(func() { w.dead[nodeID(2)] = true })
 		if _, err := w.propose(0, must(begun.Commit()), time.Minute); err != nil {
 			t.Fatal(err)
 		}
@@ -111,10 +111,10 @@ func TestResolveReservations(t *testing.T) {
 	})
 }
 
-// TestAcceptanceFences checks that a node that accepts a membership change returns its metadata if
+// TestAcceptedEpochBlocksReservations checks that a node that accepts a membership change returns its metadata if
 // it differs from the proposer's. The node grants no reservations, even after a restart, until the
 // epoch number is decided.
-func TestAcceptanceFences(t *testing.T) {
+func TestAcceptedEpochBlocksReservations(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := newTestCluster(t, 3, 0, nil)
 		begun := w.begin(w.epoch(0), 0, 1)

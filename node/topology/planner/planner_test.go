@@ -124,9 +124,9 @@ func describe(c *pb.RingChange) string {
 	return strings.Join(out, " ")
 }
 
-// TestBegin checks that staged changes produce a rebalance only if the required nodes are
+// TestPlanRebalance checks that staged changes produce a rebalance only if the required nodes are
 // available.
-func TestBegin(t *testing.T) {
+func TestPlanRebalance(t *testing.T) {
 	v := newTestView(t)
 	if _, err := v.PlanRebalance(); !errors.Is(err, ErrRefused) {
 		t.Errorf("nothing is staged: %v", err)

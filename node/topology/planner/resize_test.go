@@ -13,9 +13,9 @@ func replicas(bucket string, n uint32) *pb.RingChange {
 	return &pb.RingChange{Kind: pb.RingChange_KIND_REPLICAS, Bucket: bucket, N: n}
 }
 
-// withBuckets returns newTestView with buckets that use named consistency levels, overlapping
+// newTestViewWithBuckets returns newTestView with buckets that use named consistency levels, overlapping
 // numeric quorums and non-overlapping numeric quorums.
-func withBuckets(t *testing.T) *View {
+func newTestViewWithBuckets(t *testing.T) *View {
 	t.Helper()
 	v := newTestView(t)
 	v.Buckets = []Bucket{
@@ -49,7 +49,7 @@ func TestStageReplicas(t *testing.T) {
 		{replicas("levels", 1<<32-1), "1 to 7", ErrRefused},
 		{replicas("none", 3), "does not exist", ErrUnknownBucket},
 	} {
-		got, err := withBuckets(t).ValidateChange(test.asked, false)
+		got, err := newTestViewWithBuckets(t).ValidateChange(test.asked, false)
 		switch {
 		case !errors.Is(err, test.err) || err != nil && !strings.Contains(err.Error(), test.want):
 			t.Errorf("%d: %v: %v, want %s", i, test.asked, err, test.want)
@@ -59,10 +59,10 @@ func TestStageReplicas(t *testing.T) {
 	}
 }
 
-// TestBeginReplicas checks that a change of a bucket's N uses the current layout when staged alone,
+// TestPlanRebalanceWithResize checks that a change of a bucket's N uses the current layout when staged alone,
 // and the new layout when staged with topology changes.
-func TestBeginReplicas(t *testing.T) {
-	v := withBuckets(t)
+func TestPlanRebalanceWithResize(t *testing.T) {
+	v := newTestViewWithBuckets(t)
 	stage := func(asked *pb.RingChange) {
 		t.Helper()
 		c, err := v.ValidateChange(asked, true)
@@ -143,7 +143,7 @@ func TestReplicasByDatacenter(t *testing.T) {
 		{map[string]uint32{"eu": 4, "us": 4}, 0, "1 to 7", ""},
 		{map[string]uint32{"eu": 1 << 31, "us": 1 << 31}, 0, "1 to 7", ""},
 	} {
-		v := withBuckets(t)
+		v := newTestViewWithBuckets(t)
 		for j, name := range []string{"n1", "n2", "n3", "n4"} {
 			c, err := v.ValidateChange(zone(name, []string{"eu/a", "eu/b", "us/a", "us/b"}[j]), false)
 			if err != nil {

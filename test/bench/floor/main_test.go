@@ -98,7 +98,7 @@ func TestReadsSeeWrites(t *testing.T) {
 	}
 }
 
-func TestMisuse(t *testing.T) {
+func TestUsageErrors(t *testing.T) {
 	for _, args := range [][]string{
 		{"node", "--addrs", "127.0.0.1:1"}, {"load", "floor"}, {"load", "abacus", "--addrs", "127.0.0.1:1"}, {"load"},
 	} {

@@ -57,8 +57,8 @@ func listen(t *testing.T, serve func(*bufio.Reader, io.Writer)) (addr string) {
 	return l.Addr().String()
 }
 
-// redis starts a fake Redis server that supports the commands used by this package.
-func redis(t *testing.T) []string {
+// startFakeRedis starts a fake Redis server that supports the commands used by this package.
+func startFakeRedis(t *testing.T) []string {
 	stored := new(items)
 	return []string{listen(t, func(r *bufio.Reader, w io.Writer) {
 		for {
@@ -90,8 +90,8 @@ func redis(t *testing.T) []string {
 	})}
 }
 
-// nats starts a fake NATS server that supports the requests used by this package.
-func nats(t *testing.T) []string {
+// startFakeNATS starts a fake NATS server that supports the requests used by this package.
+func startFakeNATS(t *testing.T) []string {
 	stored := new(items)
 	return []string{listen(t, func(r *bufio.Reader, w io.Writer) {
 		_, _ = io.WriteString(w, "INFO {}\r\nPING\r\n")
@@ -118,8 +118,8 @@ func nats(t *testing.T) []string {
 	})}
 }
 
-// etcd starts a fake etcd server that supports the methods used by this package.
-func etcd(t *testing.T) []string {
+// startFakeEtcd starts a fake etcd server that supports the methods used by this package.
+func startFakeEtcd(t *testing.T) []string {
 	stored := new(items)
 	method := func(name string, answer func(request []byte) []byte) grpc.MethodDesc {
 		return grpc.MethodDesc{MethodName: name, Handler: func(_ any, _ context.Context, decode func(any) error, _ grpc.UnaryServerInterceptor) (any, error) {
@@ -169,7 +169,7 @@ func TestStores(t *testing.T) {
 	for name, c := range map[string]struct {
 		start func(*testing.T) []string
 		open  func(context.Context, []string, int) (*Store, error)
-	}{"redis": {redis, Redis}, "nats": {nats, NATS}, "etcd": {etcd, Etcd}} {
+	}{"redis": {startFakeRedis, Redis}, "nats": {startFakeNATS, NATS}, "etcd": {startFakeEtcd, Etcd}} {
 		t.Run(name, func(t *testing.T) {
 			const callers = 4
 			s, err := c.open(t.Context(), c.start(t), callers)
@@ -202,7 +202,7 @@ func TestStores(t *testing.T) {
 }
 
 func TestTransactions(t *testing.T) {
-	addrs := etcd(t)
+	addrs := startFakeEtcd(t)
 	plain, err := Etcd(t.Context(), addrs, 1)
 	if err != nil {
 		t.Fatal(err)
@@ -224,7 +224,7 @@ func TestTransactions(t *testing.T) {
 	}
 }
 
-func TestRefusals(t *testing.T) {
+func TestErrorResponses(t *testing.T) {
 	for answer, refused := range map[string]bool{`{"stream":"KV_bench","seq":1}`: false, `{"error":{"code":503}}`: true, "": true} {
 		if err := jetStreamError([]byte(answer), nil); (err != nil) != refused {
 			t.Errorf("%q: %v", answer, err)
@@ -242,7 +242,7 @@ func TestRefusals(t *testing.T) {
 }
 
 func TestRedisPipelineRequiresReplicas(t *testing.T) {
-	p, err := DialRedisPipeline(t.Context(), redis(t)[0]) // this server reports one replica
+	p, err := DialRedisPipeline(t.Context(), startFakeRedis(t)[0]) // this server reports one replica
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -17,7 +17,7 @@ func TestMain(m *testing.M) {
 	goleak.VerifyTestMain(m, goleak.IgnoreAnyFunction("github.com/starling-db/starling/internal/spawn.startLoop"))
 }
 
-func TestMisuse(t *testing.T) {
+func TestUsageErrors(t *testing.T) {
 	for _, args := range [][]string{
 		nil,
 		{"--frobnicate"},
@@ -60,8 +60,8 @@ func TestExitCodes(t *testing.T) {
 	}
 }
 
-// TestBinaryThatIsNot checks that the benchmark fails if a binary cannot be started.
-func TestBinaryThatIsNot(t *testing.T) {
+// TestMissingBinary checks that the benchmark fails if a binary cannot be started.
+func TestMissingBinary(t *testing.T) {
 	dir := t.TempDir() + "/data"
 	cmd := command()
 	cmd.SetArgs([]string{"--starling", "/nowhere/starling", "--floor", "/nowhere/floor", "--nodes", "1", "--dir", dir})

@@ -43,7 +43,7 @@ func (s *suite) measureSize(ctx context.Context) error {
 		}
 	}
 	for _, store := range s.o.stores {
-		if err := s.turn(ctx, store, func() error { return s.sustain(ctx, store, loadPhase, 0, 1) }); err != nil {
+		if err := s.whileResumed(ctx, store, func() error { return s.sustain(ctx, store, loadPhase, 0, 1) }); err != nil {
 			return fmt.Errorf("load %s: %w", store, err)
 		}
 	}
@@ -55,7 +55,7 @@ func (s *suite) measureSize(ctx context.Context) error {
 	if s.o.overwrites == 0 || !slices.Contains(s.o.stores, starling) {
 		return nil
 	}
-	return s.turn(ctx, starling, func() error { return s.overwrite(ctx) })
+	return s.whileResumed(ctx, starling, func() error { return s.overwrite(ctx) })
 }
 
 // overwrite overwrites all rows of the current build, and then repeats the scans.
@@ -74,8 +74,8 @@ func (s *suite) overwrite(ctx context.Context) error {
 	return nil
 }
 
-// turn resumes a suspended cluster, calls work, and suspends the cluster again.
-func (s *suite) turn(ctx context.Context, store string, work func() error) error {
+// whileResumed resumes a suspended cluster, calls work, and suspends the cluster again.
+func (s *suite) whileResumed(ctx context.Context, store string, work func() error) error {
 	c := s.clusters[store]
 	if err := signalCluster(c, syscall.SIGCONT); err != nil {
 		return err
@@ -99,7 +99,7 @@ func (s *suite) turn(ctx context.Context, store string, work func() error) error
 func (s *suite) interleave(ctx context.Context, name string) error {
 	for i := range s.o.runs {
 		for _, store := range s.o.stores {
-			err := s.turn(ctx, store, func() error {
+			err := s.whileResumed(ctx, store, func() error {
 				rep, err := s.runAtSize(ctx, store, name)
 				if err != nil {
 					return err
@@ -120,7 +120,7 @@ func (s *suite) interleave(ctx context.Context, name string) error {
 	if s.o.profiles == "" {
 		return nil
 	}
-	return s.turn(ctx, starling, func() error { return s.profileAtSize(ctx, name) })
+	return s.whileResumed(ctx, starling, func() error { return s.profileAtSize(ctx, name) })
 }
 
 func (s *suite) profileAtSize(ctx context.Context, name string) error {

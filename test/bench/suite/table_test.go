@@ -9,8 +9,8 @@ import (
 	"github.com/starling-db/starling/internal/bench"
 )
 
-// measured returns a step with the given results. A cpu of 0 means that the metric is missing.
-func measured(store, workload string, p99, cpu float64) step {
+// makeStep returns a step with the given results. A cpu of 0 means that the metric is missing.
+func makeStep(store, workload string, p99, cpu float64) step {
 	r := report{Result: &bench.Result{All: bench.OpStats{PerSecond: 1000, Latency: bench.Latency{P50: 1, P99: p99}}}}
 	if cpu > 0 {
 		r.ServerCPU = &cpu
@@ -18,21 +18,21 @@ func measured(store, workload string, p99, cpu float64) step {
 	return step{Name: workload, Store: store, Report: r}
 }
 
-// good returns a round that beats the reference bounds by a factor of speed. It misses them if
+// roundAtSpeed returns a round that beats the reference bounds by a factor of speed. It misses them if
 // speed is below 1.
-func good(speed float64) round {
+func roundAtSpeed(speed float64) round {
 	var r round
 	for workload, limit := range map[string]float64{"a": 1.3, "b": 1.2, "c": 1.3, "w": 1.4} {
-		own := measured(starling, workload, 15/speed, 40*limit/speed)
+		own := makeStep(starling, workload, 15/speed, 40*limit/speed)
 		own.Report.Servers = &bench.Usage{Processes: []bench.ProcessUsage{{Memory: 1 << 20},
 			{Memory: uint64(300 << 20 / speed)}, {}}}
-		r.Steps = append(r.Steps, own, measured(floor, workload, 5, 40))
+		r.Steps = append(r.Steps, own, makeStep(floor, workload, 5, 40))
 	}
 	return r
 }
 
-// without returns r without the steps of the given store.
-func without(store string, r round) (out round) {
+// withoutStore returns r without the steps of the given store.
+func withoutStore(store string, r round) (out round) {
 	for _, s := range r.Steps {
 		if s.Store != store {
 			out.Steps = append(out.Steps, s)
@@ -42,22 +42,22 @@ func without(store string, r round) (out round) {
 }
 
 func TestTable(t *testing.T) {
-	unknown := round{Steps: []step{measured(starling, "c", 1, 0), measured(floor, "c", 1, 40)}}
-	unknownFloor := round{Steps: []step{measured(starling, "c", 1, 40), measured(floor, "c", 1, 0)}}
+	unknown := round{Steps: []step{makeStep(starling, "c", 1, 0), makeStep(floor, "c", 1, 40)}}
+	unknownFloor := round{Steps: []step{makeStep(starling, "c", 1, 40), makeStep(floor, "c", 1, 0)}}
 	for _, c := range []struct {
 		name         string
 		rounds       []round
 		rows, missed int
 	}{
-		{"just met", []round{good(1)}, 6, 0},
-		{"all missed", []round{good(0.9)}, 6, 6},
-		{"the median counts", []round{good(0.5), good(1.1), good(1.2)}, 6, 0},
-		{"of two, the mean", []round{good(0.9), good(1.5)}, 6, 0},
-		{"no floor", []round{without(floor, good(1))}, 2, 0},
-		{"Starling is not measured", []round{without(starling, good(1))}, 0, 0},
+		{"just met", []round{roundAtSpeed(1)}, 6, 0},
+		{"all missed", []round{roundAtSpeed(0.9)}, 6, 6},
+		{"the median counts", []round{roundAtSpeed(0.5), roundAtSpeed(1.1), roundAtSpeed(1.2)}, 6, 0},
+		{"of two, the mean", []round{roundAtSpeed(0.9), roundAtSpeed(1.5)}, 6, 0},
+		{"no floor", []round{withoutStore(floor, roundAtSpeed(1))}, 2, 0},
+		{"Starling is not measured", []round{withoutStore(starling, roundAtSpeed(1))}, 0, 0},
 		{"no round", nil, 0, 0},
-		{"no figure in one run", []round{good(2), unknown, good(2)}, 6, 1},
-		{"no figure of the floor in one run", []round{good(2), unknownFloor, good(2)}, 6, 1},
+		{"no figure in one run", []round{roundAtSpeed(2), unknown, roundAtSpeed(2)}, 6, 1},
+		{"no figure of the floor in one run", []round{roundAtSpeed(2), unknownFloor, roundAtSpeed(2)}, 6, 1},
 	} {
 		rows := table(c.rounds)
 		n := 0
@@ -83,22 +83,22 @@ func TestTargetsRelativeToRelease(t *testing.T) {
 		{smallLoad, ">=", 2500, 2499}, {largeLoad, ">=", 2500, 2499}, {fileImport, ">=", 3000, 2999},
 	} {
 		for value, wantMissed := range map[float64]bool{c.met: false, c.missed: true} {
-			own := measured(starling, c.name, 1, value)
+			own := makeStep(starling, c.name, 1, value)
 			if c.relation == ">=" {
-				own = measured(starling, c.name, 1, 100)
+				own = makeStep(starling, c.name, 1, 100)
 				own.Report.Result.All.PerSecond = value
 			}
-			r := round{Steps: []step{own, measured(release, c.name, 1, 100)}}
+			r := round{Steps: []step{own, makeStep(release, c.name, 1, 100)}}
 			rows := table([]round{r})
 			if missed(rows) != wantMissed || !strings.Contains(render(rows[:1]), c.relation) {
 				t.Errorf("%s at %g: want missed = %t:%s", c.name, value, wantMissed, render(rows))
 			}
-			if rows := table([]round{without(release, r)}); missed(rows) {
+			if rows := table([]round{withoutStore(release, r)}); missed(rows) {
 				t.Errorf("%s is missed without a release:%s", c.name, render(rows))
 			}
 		}
 	}
-	noCPU := round{Steps: []step{measured(starling, "c", 1, 0), measured(release, "c", 1, 100)}}
+	noCPU := round{Steps: []step{makeStep(starling, "c", 1, 0), makeStep(release, "c", 1, 100)}}
 	if !missed(table([]round{noCPU})) {
 		t.Error("a target is met although its metric is missing")
 	}
@@ -116,7 +116,7 @@ func TestMedian(t *testing.T) {
 }
 
 func TestRender(t *testing.T) {
-	rounds := []round{good(1.25), good(1), good(0.5)}
+	rounds := []round{roundAtSpeed(1.25), roundAtSpeed(1), roundAtSpeed(0.5)}
 	got := renderMedians(allMedians(rounds)) + render(table(rounds))
 	want := `
 WORKLOAD  STORE     OPS/S  SERVERS' CPU-SECONDS PER MILLION  P50 MS  P99 MS
@@ -140,16 +140,16 @@ W         resident MiB, the largest node       <= 300  300.0   240.0 300.0 600.0
 	if got != want {
 		t.Errorf("got:\n%s\nwant:\n%s", got, want)
 	}
-	if got := render(table([]round{good(0.5)})); strings.Count(got, "no (reference)") != 6 {
+	if got := render(table([]round{roundAtSpeed(0.5)})); strings.Count(got, "no (reference)") != 6 {
 		t.Errorf("%s", got)
 	}
 }
 
 func TestCosts(t *testing.T) {
 	of := func(allocations, flushed float64, compacted *float64) round {
-		s := measured(starling, "w", 1, 1)
+		s := makeStep(starling, "w", 1, 1)
 		s.Report.Each = &bench.Cost{Allocations: &allocations, Flushed: &flushed, Compacted: compacted}
-		return round{Steps: []step{s, measured(floor, "w", 1, 1), measured(starling, "a", 1, 1)}}
+		return round{Steps: []step{s, makeStep(floor, "w", 1, 1), makeStep(starling, "a", 1, 1)}}
 	}
 	compacted := 2500.0
 	got := renderCosts(costs([]round{of(120, 0, &compacted), of(100, 6000, nil), of(140, 0, &compacted)}))

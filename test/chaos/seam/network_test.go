@@ -13,20 +13,20 @@ import (
 	"github.com/hashicorp/memberlist"
 )
 
-// soon is how long a test waits to confirm that traffic is blocked.
-const soon = 30 * time.Millisecond
+// blockedWait is how long a test waits to confirm that traffic is blocked.
+const blockedWait = 30 * time.Millisecond
 
-// patience returns the timeout for an event. It is generous if the event is expected, because the
+// timeoutFor returns the timeout for an event. It is generous if the event is expected, because the
 // machine may be busy.
-func patience(comes bool) time.Duration {
+func timeoutFor(comes bool) time.Duration {
 	if comes {
 		return time.Minute
 	}
-	return soon
+	return blockedWait
 }
 
-// pair dials a new loopback listener through s, and returns both ends and the listener's address.
-func pair(t *testing.T, s *Seams) (near, far net.Conn, addr string) {
+// newConnPair dials a new loopback listener through s, and returns both ends and the listener's address.
+func newConnPair(t *testing.T, s *Seams) (near, far net.Conn, addr string) {
 	t.Helper()
 	l, err := net.Listen("tcp", "127.0.0.1:0")
 	if err != nil {
@@ -45,10 +45,10 @@ func pair(t *testing.T, s *Seams) (near, far net.Conn, addr string) {
 	return near, far, addr
 }
 
-// hears reports whether a byte arrives on c. expected only selects the timeout.
-func hears(t *testing.T, c net.Conn, expected bool) bool {
+// receivesData reports whether a byte arrives on c. expected only selects the timeout.
+func receivesData(t *testing.T, c net.Conn, expected bool) bool {
 	t.Helper()
-	if err := c.SetReadDeadline(time.Now().Add(patience(expected))); err != nil {
+	if err := c.SetReadDeadline(time.Now().Add(timeoutFor(expected))); err != nil {
 		t.Fatal(err)
 	}
 	_, err := c.Read(make([]byte, 1))
@@ -72,42 +72,42 @@ func TestOneDirectionIsCut(t *testing.T) {
 	} {
 		t.Run(c.name, func(t *testing.T) {
 			s := New()
-			near, far, addr := pair(t, s)
+			near, far, addr := newConnPair(t, s)
 			s.Set(c.cut(addr))
 			wrote := make(chan error, 1)
 			go func() { _, err := near.Write([]byte("a")); wrote <- err }()
 			if _, err := far.Write([]byte("b")); err != nil {
 				t.Fatal(err)
 			}
-			if got := hears(t, far, c.out); got != c.out {
+			if got := receivesData(t, far, c.out); got != c.out {
 				t.Errorf("what is sent arrives: %t", got)
 			}
-			if got := hears(t, near, c.in); got != c.in {
+			if got := receivesData(t, near, c.in); got != c.in {
 				t.Errorf("what the other sends arrives: %t", got)
 			}
 			s.Set(Settings{})
 			if err := <-wrote; err != nil {
 				t.Error(err)
 			}
-			if !c.out && !hears(t, far, true) || !c.in && !hears(t, near, true) {
+			if !c.out && !receivesData(t, far, true) || !c.in && !receivesData(t, near, true) {
 				t.Error("what was held back is lost")
 			}
 		})
 	}
 }
 
-// TestReadUnderWayIsHeldBack checks that a Read that is already blocked when the link is cut
+// TestCutBlocksPendingRead checks that a Read that is already blocked when the link is cut
 // returns no data until the link heals.
-func TestReadUnderWayIsHeldBack(t *testing.T) {
+func TestCutBlocksPendingRead(t *testing.T) {
 	s := New()
-	near, far, addr := pair(t, s)
+	near, far, addr := newConnPair(t, s)
 	heard := make(chan string, 1)
 	go func() {
 		b := make([]byte, 10)
 		n, _ := near.Read(b)
 		heard <- string(b[:n])
 	}()
-	time.Sleep(soon)
+	time.Sleep(blockedWait)
 	s.Set(Settings{In: []string{addr}})
 	if _, err := far.Write([]byte("kept")); err != nil {
 		t.Fatal(err)
@@ -115,7 +115,7 @@ func TestReadUnderWayIsHeldBack(t *testing.T) {
 	select {
 	case text := <-heard:
 		t.Errorf("heard %q through a cut", text)
-	case <-time.After(soon):
+	case <-time.After(blockedWait):
 	}
 	s.Set(Settings{})
 	if text := <-heard; text != "kept" {
@@ -123,11 +123,11 @@ func TestReadUnderWayIsHeldBack(t *testing.T) {
 	}
 }
 
-func TestWaitingEnds(t *testing.T) {
+func TestBlockedCallsHonorDeadlineAndClose(t *testing.T) {
 	s := New()
-	near, _, addr := pair(t, s)
+	near, _, addr := newConnPair(t, s)
 	s.Set(Settings{Out: []string{addr}})
-	if err := near.SetWriteDeadline(time.Now().Add(soon)); err != nil {
+	if err := near.SetWriteDeadline(time.Now().Add(blockedWait)); err != nil {
 		t.Fatal(err)
 	}
 	if _, err := near.Write([]byte("a")); !errors.Is(err, os.ErrDeadlineExceeded) {
@@ -138,29 +138,32 @@ func TestWaitingEnds(t *testing.T) {
 	}
 	wrote := make(chan error, 1)
 	go func() { _, err := near.Write([]byte("a")); wrote <- err }()
-	time.Sleep(soon)
+	time.Sleep(blockedWait)
 	if err := near.Close(); err != nil {
 		t.Fatal(err)
 	}
 	if err := <-wrote; !errors.Is(err, net.ErrClosed) {
 		t.Errorf("a write into a cut whose connection was closed: %v", err)
 	}
-	ctx, cancel := context.WithTimeout(t.Context(), soon)
+	ctx, cancel := context.WithTimeout(t.Context(), blockedWait)
 	defer cancel()
 	if _, err := s.Dial(ctx, addr); !errors.Is(err, os.ErrDeadlineExceeded) {
 		t.Errorf("dial into a cut: %v", err)
 	}
 }
 
-// packets is a gossip transport that counts packets instead of sending them.
-type packets struct {
+// countingTransport is a gossip transport that counts packets instead of sending them.
+type countingTransport struct {
 	memberlist.Transport
 	sent int
 }
 
-func (p *packets) WriteTo([]byte, string) (time.Time, error) { p.sent++; return time.Now(), nil }
+func (p *countingTransport) WriteTo([]byte, string) (time.Time, error) {
+	p.sent++
+	return time.Now(), nil
+}
 
-func (p *packets) DialTimeout(addr string, limit time.Duration) (net.Conn, error) {
+func (p *countingTransport) DialTimeout(addr string, limit time.Duration) (net.Conn, error) {
 	return net.DialTimeout("tcp", addr, limit)
 }
 
@@ -171,7 +174,7 @@ func TestGossipIsCut(t *testing.T) {
 	}
 	defer func() { _ = l.Close() }()
 	addr := l.Addr().String()
-	s, inner := New(), &packets{}
+	s, inner := New(), &countingTransport{}
 	g := s.Gossip(inner)
 	for _, c := range []struct {
 		name          string
@@ -191,7 +194,7 @@ func TestGossipIsCut(t *testing.T) {
 		if (inner.sent > before) != c.packet {
 			t.Errorf("%s: a packet goes out: %t", c.name, inner.sent > before)
 		}
-		conn, err := g.DialTimeout(addr, patience(c.dials))
+		conn, err := g.DialTimeout(addr, timeoutFor(c.dials))
 		if (err == nil) != c.dials {
 			t.Errorf("%s: dial: %v", c.name, err)
 		}

@@ -61,8 +61,8 @@ func TestCheck(t *testing.T) {
 	}
 }
 
-// TestClosed checks that the result of a read must be causally closed.
-func TestClosed(t *testing.T) {
+// TestReadsAreCausallyClosed checks that the result of a read must be causally closed.
+func TestReadsAreCausallyClosed(t *testing.T) {
 	first, second := write(1, dot(7, 10)), write(2, dot(8, 20))
 	third, fourth := write(3, dot(7, 30)), write(4, dot(9, 40), 1, 3)
 	shown := func(ops ...history.Op) (out []history.Version) {

@@ -8,8 +8,8 @@ import (
 	"github.com/starling-db/starling/test/history"
 )
 
-// purged sets a tombstone GC threshold above the timestamps that the builder assigns.
-func purged(run *history.Run) { run.PurgedBefore = 1 << 30 }
+// setGCThreshold sets a tombstone GC threshold above the timestamps that the builder assigns.
+func setGCThreshold(run *history.Run) { run.PurgedBefore = 1 << 30 }
 
 func TestCheck(t *testing.T) {
 	historytest.Expect(t, durable.Check, []historytest.Case{
@@ -41,11 +41,11 @@ func TestCheck(t *testing.T) {
 			Build: func(s *historytest.Builder) { s.Put("a"); s.Put("b"); s.SetFinalState("b") }},
 		{Name: "no copies", Build: func(s *historytest.Builder) { s.Put("a"); s.Delete("d"); s.SetFinalState("d").Copies = nil }},
 
-		{Name: "deleted and purged", Build: func(s *historytest.Builder) { s.Put("a"); s.Delete("d", "a"); s.SetFinalState() }, Edit: purged},
+		{Name: "deleted and purged", Build: func(s *historytest.Builder) { s.Put("a"); s.Delete("d", "a"); s.SetFinalState() }, Edit: setGCThreshold},
 		{Name: "lost while a sibling's tombstone is purged",
 			Build: func(s *historytest.Builder) { s.Put("a"); s.Put("b"); s.Delete("d", "a"); s.SetFinalState() },
-			Edit:  purged, Want: "put b"},
-		{Name: "lost, not purged", Build: func(s *historytest.Builder) { s.Put("a"); s.SetFinalState() }, Edit: purged, Want: "put a"},
+			Edit:  setGCThreshold, Want: "put b"},
+		{Name: "lost, not purged", Build: func(s *historytest.Builder) { s.Put("a"); s.SetFinalState() }, Edit: setGCThreshold, Want: "put a"},
 		{Name: "lost", Build: func(s *historytest.Builder) { s.Put("a"); s.SetFinalState() }, Want: `(operation 0): put a ("value a") was acknowledged but is lost`},
 		{Name: "sibling lost", Build: func(s *historytest.Builder) { s.Put("a"); s.Put("b"); s.SetFinalState("b") }, Want: "put a"},
 		{Name: "lost on one owner", Build: func(s *historytest.Builder) {

@@ -30,8 +30,8 @@ func newRelation(n int, holds func(a, b int) bool) relation {
 	return r
 }
 
-// closed computes the transitive closure of r in place and returns it.
-func (r relation) closed() relation {
+// transitiveClosure computes the transitive closure of r in place and returns it.
+func (r relation) transitiveClosure() relation {
 	for k := range r {
 		for a := range r {
 			for b := range r {
@@ -42,7 +42,7 @@ func (r relation) closed() relation {
 	return r
 }
 
-func (r relation) then(o relation) relation {
+func (r relation) compose(o relation) relation {
 	return newRelation(len(r), func(a, b int) bool {
 		for k := range r {
 			if r[a][k] && o[k][b] {
@@ -57,17 +57,17 @@ func newOracle(it *item.Item) *oracle {
 	n := len(it.Writes)
 	op := func(p int) *history.Op { return it.Writes[p].Op }
 	saw := func(a, b int) bool { return slices.Contains(op(a).Saw, op(b).Write) }
-	context := newRelation(n, func(a, b int) bool { return a == b || saw(a, b) }).closed()
+	context := newRelation(n, func(a, b int) bool { return a == b || saw(a, b) }).transitiveClosure()
 	// A delete without a context may cover any write that started before the delete ended. A write
 	// that it covers through another such delete also started before then.
 	unseen := newRelation(n, func(a, b int) bool {
 		return a == b || op(a).CoversAll && (op(a).Outcome == history.Unknown || op(b).Start <= op(a).End)
 	})
 	return &oracle{
-		it: it, may: context.then(unseen).then(context),
+		it: it, may: context.compose(unseen).compose(context),
 		must: newRelation(n, func(a, b int) bool {
 			return saw(a, b) || op(a).CoversAll && op(b).Outcome == history.Done && op(b).End < op(a).Start
-		}).closed(),
+		}).transitiveClosure(),
 	}
 }
 
@@ -126,7 +126,7 @@ func TestAgainstOracle(t *testing.T) {
 			if got, want := it.Missing(from, all), o.missing(from, all); !slices.Equal(got, want) {
 				t.Fatalf("seed %d, %v: Missing(%v, all) = %v, want %v", seed, it.Key, from, got, want)
 			}
-			marked(t, it, o, rng)
+			checkCertainCoverage(t, it, o, rng)
 		}
 	}
 	if yes < questions/10 || yes > questions*9/10 {
@@ -134,8 +134,8 @@ func TestAgainstOracle(t *testing.T) {
 	}
 }
 
-// marked checks the CertainCoverage of a random set of writes against the oracle.
-func marked(t *testing.T, it *item.Item, o *oracle, rng *rand.Rand) {
+// checkCertainCoverage checks the CertainCoverage of a random set of writes against the oracle.
+func checkCertainCoverage(t *testing.T, it *item.Item, o *oracle, rng *rand.Rand) {
 	t.Helper()
 	m, added := it.NewCertainCoverage(), pick(rng, len(it.Writes), 4)
 	for _, p := range added {

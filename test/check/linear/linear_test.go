@@ -10,8 +10,8 @@ import (
 	"github.com/starling-db/starling/test/history"
 )
 
-// onRegister renames the item so that the checker treats it as a register, and checks it.
-func onRegister(run *history.Run) []history.Violation {
+// checkAsRegister renames the item so that the checker treats it as a register, and checks it.
+func checkAsRegister(run *history.Run) []history.Violation {
 	for i := range run.Ops {
 		run.Ops[i].Key.Partition = "register-1"
 	}
@@ -19,7 +19,7 @@ func onRegister(run *history.Run) []history.Violation {
 }
 
 func TestCheck(t *testing.T) {
-	historytest.Expect(t, onRegister, []historytest.Case{
+	historytest.Expect(t, checkAsRegister, []historytest.Case{
 		{Name: "in order", Build: func(s *historytest.Builder) { s.Read(); s.Put("a"); s.Read("a"); s.Put("b", "a"); s.Read("b") }},
 		{Name: "reads concurrent with a write", Build: func(s *historytest.Builder) {
 			s.Put("a")
@@ -130,7 +130,7 @@ func TestCheck(t *testing.T) {
 }
 
 // Many writes with unknown outcomes must not make the search intractable.
-func TestManyUnknown(t *testing.T) {
+func TestManyUnknownOutcomes(t *testing.T) {
 	for _, policy := range []history.Policy{history.Siblings, history.LWW} {
 		s := historytest.New(policy)
 		s.Put("w0")

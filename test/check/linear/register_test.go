@@ -12,8 +12,8 @@ import (
 	"github.com/starling-db/starling/test/history"
 )
 
-// refuse marks op as failing its condition, and records the versions that it observed.
-func refuse(s *historytest.Builder, op *history.Op, is history.Condition, there ...string) {
+// failCondition marks op as failing its condition, and records the versions that it observed.
+func failCondition(s *historytest.Builder, op *history.Op, is history.Condition, there ...string) {
 	op.Outcome, op.ConditionFailed, op.Dot, op.If, op.Versions = history.Refused, true, causal.Dot{}, is, s.Versions(there...)
 }
 
@@ -35,11 +35,11 @@ func TestLinearizableBucket(t *testing.T) {
 			s.Read()
 			s.Put("a").If = absent
 			s.Put("b").If = is("a")
-			refuse(s, s.Put("c"), is("a"), "b")
+			failCondition(s, s.Put("c"), is("a"), "b")
 			s.Read("b")
 			s.Delete("d").If = is("b")
 			s.Read()
-			refuse(s, s.Put("e"), is("b"))
+			failCondition(s, s.Put("e"), is("b"))
 			s.Put("f").If = absent
 			s.SetFinalState("f")
 		}},
@@ -67,7 +67,7 @@ func TestLinearizableBucket(t *testing.T) {
 			s.Put("a")
 			s.Put("b").Outcome = history.Unknown
 			c := s.Put("c")
-			refuse(s, c, is("a"))
+			failCondition(s, c, is("a"))
 			c.VersionsOmitted = true
 		}},
 		{Name: "increments", Build: func(s *historytest.Builder) {
@@ -84,8 +84,8 @@ func TestLinearizableBucket(t *testing.T) {
 		{Name: "lost at the end", Build: func(s *historytest.Builder) { s.Put("a"); s.Put("b"); s.Read("b"); s.SetFinalState("a") }, Want: "not linearizable"},
 		{Name: "applied against its condition", Build: func(s *historytest.Builder) { s.Put("a"); s.Put("b"); s.Put("c").If = is("a") }, Want: "(operation 2)"},
 		{Name: "two if-absent puts succeed", Build: func(s *historytest.Builder) { s.Put("a").If = absent; s.Put("b").If = absent }, Want: "(operation 1)"},
-		{Name: "refused although the condition holds", Build: func(s *historytest.Builder) { s.Put("a"); refuse(s, s.Put("b"), is("a"), "a") }, Want: "(operation 1)"},
-		{Name: "refusal returns a stale version", Build: func(s *historytest.Builder) { s.Put("a"); s.Put("b"); refuse(s, s.Put("c"), absent, "a") }, Want: "(operation 2)"},
+		{Name: "refused although the condition holds", Build: func(s *historytest.Builder) { s.Put("a"); failCondition(s, s.Put("b"), is("a"), "a") }, Want: "(operation 1)"},
+		{Name: "refusal returns a stale version", Build: func(s *historytest.Builder) { s.Put("a"); s.Put("b"); failCondition(s, s.Put("c"), absent, "a") }, Want: "(operation 2)"},
 		{Name: "lost after a read returned it", Build: func(s *historytest.Builder) {
 			s.Put("a")
 			s.Put("b").Outcome = history.Unknown

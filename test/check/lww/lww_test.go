@@ -10,8 +10,8 @@ import (
 	"github.com/starling-db/starling/test/history"
 )
 
-// purged sets a tombstone GC threshold above the timestamps that the builder assigns.
-func purged(run *history.Run) { run.PurgedBefore = 1 << 30 }
+// setGCThreshold sets a tombstone GC threshold above the timestamps that the builder assigns.
+func setGCThreshold(run *history.Run) { run.PurgedBefore = 1 << 30 }
 
 func TestCheck(t *testing.T) {
 	cases := []historytest.Case{
@@ -84,15 +84,15 @@ func TestCheck(t *testing.T) {
 		{Name: "resurrected", Build: func(s *historytest.Builder) { s.Put("a"); s.Delete("d"); s.SetFinalState("a") }, Want: "of delete d"},
 		{Name: "dot below the observed dot", Build: func(s *historytest.Builder) { s.Put("a"); s.Put("b", "a").Dot.HLC = 50; s.SetFinalState("a") },
 			Want: "had seen a"},
-		{Name: "purged by one owner so far", Build: func(s *historytest.Builder) { s.Put("a"); s.Delete("d"); s.SetFinalState("d").Copies[1].Versions = nil }, Edit: purged},
+		{Name: "purged by one owner so far", Build: func(s *historytest.Builder) { s.Put("a"); s.Delete("d"); s.SetFinalState("d").Copies[1].Versions = nil }, Edit: setGCThreshold},
 		{Name: "delete without a context is purged",
-			Build: func(s *historytest.Builder) { s.Put("a"); s.Delete("d"); s.SetFinalState() }, Edit: purged},
+			Build: func(s *historytest.Builder) { s.Put("a"); s.Delete("d"); s.SetFinalState() }, Edit: setGCThreshold},
 		{Name: "a delete that is too young to be purged", Build: func(s *historytest.Builder) { s.Put("a"); s.Delete("d").Dot.HLC = 1 << 40; s.SetFinalState() },
-			Edit: purged, Want: "of delete d"},
+			Edit: setGCThreshold, Want: "of delete d"},
 		{Name: "lost after a delete that is purged",
-			Build: func(s *historytest.Builder) { s.Delete("d"); s.Put("a"); s.SetFinalState() }, Edit: purged, Want: "of put a"},
+			Build: func(s *historytest.Builder) { s.Delete("d"); s.Put("a"); s.SetFinalState() }, Edit: setGCThreshold, Want: "of put a"},
 		{Name: "tombstone GC does not excuse a lost value",
-			Build: func(s *historytest.Builder) { s.Put("a"); s.SetFinalState() }, Edit: purged, Want: "of put a"},
+			Build: func(s *historytest.Builder) { s.Put("a"); s.SetFinalState() }, Edit: setGCThreshold, Want: "of put a"},
 	}
 	for i := range cases {
 		cases[i].Policy = history.LWW

@@ -8,16 +8,16 @@ import (
 	"github.com/starling-db/starling/test/history"
 )
 
-func moved(run *history.Run) { run.Moves = true }
+func markRebalanced(run *history.Run) { run.Moves = true }
 
-// In toAllFromOne, a read with R=1 misses a write with W=3. toOneFromAll swaps the two quorums.
-func toAllFromOne(s *historytest.Builder) {
+// In writeAllReadOne, a read with R=1 misses a write with W=3. writeOneReadAll swaps the two quorums.
+func writeAllReadOne(s *historytest.Builder) {
 	a := s.Put("a")
 	a.Quorum, a.Acks = 3, 3
 	s.Read().Quorum = 1
 }
 
-func toOneFromAll(s *historytest.Builder) {
+func writeOneReadAll(s *historytest.Builder) {
 	a := s.Put("a")
 	a.Quorum, a.Acks = 1, 1
 	s.Read().Quorum = 3
@@ -51,8 +51,8 @@ func TestCheck(t *testing.T) {
 			s.Delete("d")
 		}},
 		{Name: "disks lost", Build: func(s *historytest.Builder) { s.Put("a"); s.Read() }, Edit: func(run *history.Run) { run.DisksLost = 1 }},
-		{Name: "a new owner that lacks its data is read alone", Build: toAllFromOne, Edit: moved},
-		{Name: "the only holder is no longer an owner", Build: toOneFromAll, Edit: moved},
+		{Name: "a new owner that lacks its data is read alone", Build: writeAllReadOne, Edit: markRebalanced},
+		{Name: "the only holder is no longer an owner", Build: writeOneReadAll, Edit: markRebalanced},
 		{Name: "memory-durability write lost in a crash", Build: func(s *historytest.Builder) { s.Put("a").Memory = true; s.Read("a"); s.Read() },
 			Edit: func(run *history.Run) { run.Crashes = 1 }},
 		{Name: "last write wins", Policy: history.LWW, Build: func(s *historytest.Builder) {
@@ -73,14 +73,14 @@ func TestCheck(t *testing.T) {
 			s.Put("c", "b")
 			s.Read("c")
 		}, Want: "misses put x"},
-		{Name: "stale with W=3, R=1", Build: toAllFromOne, Want: "misses put a"},
-		{Name: "stale with W=1, R=3", Build: toOneFromAll, Want: "misses put a"},
-		{Name: "stale quorum read after a rebalance", Build: func(s *historytest.Builder) { s.Put("a"); s.Read() }, Edit: moved, Want: "misses put a"},
+		{Name: "stale with W=3, R=1", Build: writeAllReadOne, Want: "misses put a"},
+		{Name: "stale with W=1, R=3", Build: writeOneReadAll, Want: "misses put a"},
+		{Name: "stale quorum read after a rebalance", Build: func(s *historytest.Builder) { s.Put("a"); s.Read() }, Edit: markRebalanced, Want: "misses put a"},
 		{Name: "non-monotonic quorum read after a rebalance", Build: func(s *historytest.Builder) {
 			s.Put("a").Outcome = history.Unknown
 			s.Read("a")
 			s.Read()
-		}, Edit: moved, Want: "non-monotonic read"},
+		}, Edit: markRebalanced, Want: "non-monotonic read"},
 		{Name: "own write missed", Build: func(s *historytest.Builder) { s.Put("a"); s.Read().Session = 0 }, Want: "read-your-writes violation"},
 		{Name: "own write missed immediately", Build: func(s *historytest.Builder) {
 			s.Put("a").End += historytest.OpDuration

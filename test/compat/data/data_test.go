@@ -22,8 +22,8 @@ var rewrite = flag.Bool("rewrite", false, "regenerate testdata with the earlier 
 
 const nodes = 4
 
-// opened is the time on the nodes' clocks when they open the data, three years after it was written.
-var opened = time.Date(2028, 1, 1, 0, 0, 0, 0, time.UTC)
+// openTime is the time on the nodes' clocks when they open the data, three years after it was written.
+var openTime = time.Date(2028, 1, 1, 0, 0, 0, 0, time.UTC)
 
 func nodeName(i int) string { return fmt.Sprint("n", i+1) }
 
@@ -38,13 +38,13 @@ func newCluster(t *testing.T, dir string) *testcluster.Cluster {
 		},
 	})
 	for i := range nodes {
-		c.SetClock(i, time.Until(opened))
+		c.SetClock(i, time.Until(openTime))
 	}
 	return c
 }
 
-// unpacked returns a new directory with the contents of nodes.tar.gz in the directory golden.
-func unpacked(t *testing.T, golden string) string {
+// unpackGolden returns a new directory with the contents of nodes.tar.gz in the directory golden.
+func unpackGolden(t *testing.T, golden string) string {
 	t.Helper()
 	dir := t.TempDir()
 	if err := unpack(filepath.Join(golden, "nodes.tar.gz"), dir); err != nil {
@@ -83,12 +83,12 @@ func TestRegeneratedData(t *testing.T) {
 }
 
 func openData(t *testing.T, r release.Release, golden string) {
-	dir := unpacked(t, golden)
+	dir := unpackGolden(t, golden)
 	records, err := list(dir)
 	if err != nil {
 		t.Fatal(err)
 	}
-	if differs := compare(filepath.Join(golden, "records.txt"), records); differs != nil {
+	if differs := compareGolden(filepath.Join(golden, "records.txt"), records); differs != nil {
 		t.Fatal(differs)
 	}
 	if r.Linear {
@@ -104,7 +104,7 @@ func openData(t *testing.T, r release.Release, golden string) {
 		h, err := cl.Hints(t.Context())
 		return err == nil && len(h.Hints) == 0 && len(h.Missing) == 0
 	})
-	if differs := compare(filepath.Join(golden, "buckets.txt"), listBuckets(t, cl)); differs != nil {
+	if differs := compareGolden(filepath.Join(golden, "buckets.txt"), listBuckets(t, cl)); differs != nil {
 		t.Error(differs)
 	}
 	items, err := readItems(filepath.Join(golden, "items.json"))
@@ -144,7 +144,7 @@ func checkItem(t *testing.T, cl *client.Client, want item) {
 		level = client.Quorum // linearizable buckets reject the level all
 	}
 	got := read(t, cl, want.Bucket, want.key(), level)
-	want.Versions = slices.DeleteFunc(want.Versions, func(v version) bool { return !v.Expires.IsZero() && v.Expires.Before(opened) })
+	want.Versions = slices.DeleteFunc(want.Versions, func(v version) bool { return !v.Expires.IsZero() && v.Expires.Before(openTime) })
 	if !slices.Equal(got.Versions, want.Versions) {
 		t.Errorf("%v has %+v, and had %+v", want, got.Versions, want.Versions)
 	}
@@ -160,8 +160,8 @@ func checkItem(t *testing.T, cl *client.Client, want item) {
 	}
 }
 
-// compare compares got with a golden file, and returns an error for the first line that differs.
-func compare(file, got string) error {
+// compareGolden compares got with a golden file, and returns an error for the first line that differs.
+func compareGolden(file, got string) error {
 	golden, err := os.ReadFile(file)
 	if err != nil {
 		return err
@@ -178,10 +178,10 @@ func compare(file, got string) error {
 	return nil
 }
 
-// TestDamage flips one bit in the middle of each SSTable and WAL file that holds records. Listing
+// TestCorruptionIsDetected flips one bit in the middle of each SSTable and WAL file that holds records. Listing
 // the data must then fail or differ from the golden file.
-func TestDamage(t *testing.T) {
-	dir := unpacked(t, release.First.Testdata(""))
+func TestCorruptionIsDetected(t *testing.T) {
+	dir := unpackGolden(t, release.First.Testdata(""))
 	files, err := filepath.Glob(filepath.Join(dir, "*", "db", "*.[sl][so][tg]"))
 	if err != nil {
 		t.Fatal(err)
@@ -199,7 +199,7 @@ func TestDamage(t *testing.T) {
 			t.Fatal(err)
 		}
 		t.Run(name, func(t *testing.T) {
-			dir := unpacked(t, release.First.Testdata(""))
+			dir := unpackGolden(t, release.First.Testdata(""))
 			damaged := filepath.Join(dir, name)
 			content, err := os.ReadFile(damaged)
 			if err != nil {
@@ -211,7 +211,7 @@ func TestDamage(t *testing.T) {
 			}
 			records, err := list(dir)
 			if err == nil {
-				err = compare(release.First.Testdata("records.txt"), records)
+				err = compareGolden(release.First.Testdata("records.txt"), records)
 			}
 			if err == nil {
 				t.Error("a changed byte does not show")

@@ -37,7 +37,7 @@ func TestArchive(t *testing.T) {
 }
 
 func restoreArchive(t *testing.T, golden string) {
-	dir := unpacked(t, golden)
+	dir := unpackGolden(t, golden)
 	items, err := readItems(filepath.Join(golden, "items.json"))
 	if err != nil {
 		t.Fatal(err)

@@ -46,7 +46,7 @@ func run(ctx context.Context, addrs []string, file string) error {
 			}
 		},
 		Failed: func(op *history.Op, err error) {
-			if !passing(err) {
+			if !isTransient(err) {
 				fmt.Printf("strange %s of %s: %v\n", op.Kind, op.Key, err)
 			}
 		},
@@ -58,8 +58,8 @@ func run(ctx context.Context, addrs []string, file string) error {
 	return errors.Join(err, write(file, &history.Run{Buckets: workload.Buckets(), Ops: l.Finish()}))
 }
 
-// passing reports whether err is transient: a node restart or a busy machine can cause it.
-func passing(err error) bool {
+// isTransient reports whether err is transient: a node restart or a busy machine can cause it.
+func isTransient(err error) bool {
 	return slices.ContainsFunc([]error{
 		client.ErrUnavailable, client.ErrQuorum, client.ErrOutcomeUnknown, client.ErrOverloaded, client.ErrConnect, context.DeadlineExceeded,
 	}, func(is error) bool { return errors.Is(err, is) })

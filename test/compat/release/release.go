@@ -43,9 +43,9 @@ func Each(t *testing.T, test func(*testing.T, Release)) {
 // Testdata returns the path of a file that the release wrote, relative to the test's package.
 func (r Release) Testdata(file string) string { return filepath.Join("testdata", r.Name, file) }
 
-// Need skips the test if root is not a git clone, such as a source tarball, because the release is
+// RequireCommit skips the test if root is not a git clone, such as a source tarball, because the release is
 // extracted from the git history. It fails the test if the clone lacks the release's commit.
-func (r Release) Need(t testing.TB, root string) {
+func (r Release) RequireCommit(t testing.TB, root string) {
 	t.Helper()
 	if _, err := os.Stat(filepath.Join(root, ".git")); errors.Is(err, fs.ErrNotExist) {
 		t.Skip("these sources are not a git clone, so there is no earlier release to build")

@@ -11,7 +11,7 @@ import (
 // of to as its flag -write. The build tag release_NAME excludes files that the release cannot compile.
 func (r Release) Write(t testing.TB, root, name, test, to string) {
 	t.Helper()
-	r.Need(t, root)
+	r.RequireCommit(t, root)
 	sources := filepath.Join(t.TempDir(), "sources")
 	if err := r.Export(root, sources, "test/compat"); err != nil {
 		t.Fatal(err)

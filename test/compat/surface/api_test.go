@@ -11,10 +11,10 @@ import (
 	"strings"
 )
 
-// api returns one line for each exported declaration and struct field of the package in dir. The
+// listAPI returns one line for each exported declaration and struct field of the package in dir. The
 // lines of functions, methods and fields include the type. Parameter names are omitted, because
 // callers do not depend on them.
-func api(dir string) (lines []string, err error) {
+func listAPI(dir string) (lines []string, err error) {
 	files, err := filepath.Glob(filepath.Join(dir, "*.go"))
 	if err != nil {
 		return nil, err
@@ -38,13 +38,13 @@ func api(dir string) (lines []string, err error) {
 		return nil, err
 	}
 	s := surface{name: pkg.Name}
-	s.values(pkg.Consts, pkg.Vars)
-	s.functions(pkg.Funcs)
+	s.addValues(pkg.Consts, pkg.Vars)
+	s.addFuncs(pkg.Funcs)
 	for _, t := range pkg.Types {
-		s.values(t.Consts, t.Vars)
-		s.functions(t.Funcs, t.Methods)
+		s.addValues(t.Consts, t.Vars)
+		s.addFuncs(t.Funcs, t.Methods)
 		for _, spec := range t.Decl.Specs {
-			s.typed(spec.(*ast.TypeSpec)) // a type declaration contains only TypeSpecs
+			s.addType(spec.(*ast.TypeSpec)) // a type declaration contains only TypeSpecs
 		}
 	}
 	return s.lines, s.err
@@ -68,7 +68,7 @@ func (s *surface) add(what string, of ast.Node) {
 	s.lines = append(s.lines, line)
 }
 
-func (s *surface) values(lists ...[]*doc.Value) {
+func (s *surface) addValues(lists ...[]*doc.Value) {
 	for _, list := range lists {
 		for _, value := range list {
 			for _, name := range value.Names {
@@ -80,7 +80,7 @@ func (s *surface) values(lists ...[]*doc.Value) {
 	}
 }
 
-func (s *surface) functions(lists ...[]*doc.Func) {
+func (s *surface) addFuncs(lists ...[]*doc.Func) {
 	for _, list := range lists {
 		for _, f := range list {
 			name := f.Name
@@ -92,10 +92,10 @@ func (s *surface) functions(lists ...[]*doc.Func) {
 	}
 }
 
-func (s *surface) typed(spec *ast.TypeSpec) {
+func (s *surface) addType(spec *ast.TypeSpec) {
 	fields, ok := spec.Type.(*ast.StructType)
 	switch {
-	case !ok && private(spec.Type):
+	case !ok && hasUnexportedName(spec.Type):
 		s.add(spec.Name.Name, nil) // callers cannot construct it, so its definition may change
 	case !ok:
 		s.add(spec.Name.Name, spec.Type)
@@ -109,8 +109,8 @@ func (s *surface) typed(spec *ast.TypeSpec) {
 	}
 }
 
-// private reports whether a type expression contains an unexported name.
-func private(of ast.Expr) (found bool) {
+// hasUnexportedName reports whether a type expression contains an unexported name.
+func hasUnexportedName(of ast.Expr) (found bool) {
 	ast.Inspect(of, func(n ast.Node) bool {
 		if name, ok := n.(*ast.Ident); ok && !ast.IsExported(name.Name) && !doc.IsPredeclared(name.Name) {
 			found = true

@@ -15,14 +15,14 @@ import (
 	"github.com/starling-db/starling/internal/testcluster"
 )
 
-// figure matches the name and labels of a Starling metric at the start of a line.
+// metricPattern matches the name and labels of a Starling metric at the start of a line.
 var (
-	figure = regexp.MustCompile(`(?m)^(starling_\w+)(?:\{([^}]*)\})? `)
-	label  = regexp.MustCompile(`(\w+)="(?:[^"\\]|\\.)*"`)
+	metricPattern = regexp.MustCompile(`(?m)^(starling_\w+)(?:\{([^}]*)\})? `)
+	labelPattern  = regexp.MustCompile(`(\w+)="(?:[^"\\]|\\.)*"`)
 )
 
-// rare is a metric that a node exports only after a read repair, so tests cannot rely on it.
-const rare = "starling_read_repairs_total when"
+// readRepairMetric is a metric that a node exports only after a read repair, so tests cannot rely on it.
+const readRepairMetric = "starling_read_repairs_total when"
 
 // metricsOf returns one line for each metric that any node exports, with its name and label names.
 func metricsOf(t *testing.T, c *testcluster.Cluster) []string {
@@ -37,16 +37,16 @@ func metricsOf(t *testing.T, c *testcluster.Cluster) []string {
 		if err := errors.Join(err, reply.Body.Close()); err != nil {
 			t.Fatal(err)
 		}
-		for _, found := range figure.FindAllStringSubmatch(string(page), -1) {
+		for _, found := range metricPattern.FindAllStringSubmatch(string(page), -1) {
 			line := found[1]
-			for _, l := range label.FindAllStringSubmatch(found[2], -1) {
+			for _, l := range labelPattern.FindAllStringSubmatch(found[2], -1) {
 				line += " " + l[1]
 			}
 			lines = append(lines, line)
 		}
 	}
 	slices.Sort(lines)
-	return slices.DeleteFunc(slices.Compact(lines), func(line string) bool { return line == rare })
+	return slices.DeleteFunc(slices.Compact(lines), func(line string) bool { return line == readRepairMetric })
 }
 
 const nodes = 3
@@ -55,7 +55,7 @@ const nodes = 3
 // exists, with the same labels.
 func TestMetrics(t *testing.T) {
 	c := testcluster.New(t, testcluster.Options{Nodes: nodes, IgnoreUnrelatedGoroutines: true})
-	use(t, c.Client())
+	sendRequests(t, c.Client())
 	c.Eventually("nodes have chosen with whom they compare what they hold", func() bool {
 		return slices.Contains(metricsOf(t, c), "starling_repair_oldest_seconds")
 	})
@@ -75,8 +75,8 @@ func TestMetrics(t *testing.T) {
 	})
 }
 
-// use sends enough puts, gets and deletes that every node serves each kind of request.
-func use(t *testing.T, cl *client.Client) {
+// sendRequests sends enough puts, gets and deletes that every node serves each kind of request.
+func sendRequests(t *testing.T, cl *client.Client) {
 	t.Helper()
 	for i := range 30 {
 		key := client.NewKey(fmt.Sprint(i), "")

@@ -34,9 +34,9 @@ var exposed = map[string][]string{
 
 func surfaceOf(t *testing.T) []string {
 	t.Helper()
-	lines := wire()
+	lines := listWireSchema()
 	for _, dir := range slices.AppendSeq(slices.Clone(public), maps.Keys(exposed)) {
-		exported, err := api(filepath.Join(root, dir))
+		exported, err := listAPI(filepath.Join(root, dir))
 		if err != nil {
 			t.Fatal(err)
 		}

@@ -9,9 +9,9 @@ import (
 	pb "github.com/starling-db/starling/proto/starling/v1"
 )
 
-// wire returns one line for each RPC, field and enum value in the protobuf schema, with all
+// listWireSchema returns one line for each RPC, field and enum value in the protobuf schema, with all
 // properties that affect its encoding. The schema includes both transmitted and stored messages.
-func wire() (lines []string) {
+func listWireSchema() (lines []string) {
 	ours := pb.File_starling_v1_kv_proto.Package()
 	protoregistry.GlobalFiles.RangeFilesByPackage(ours, func(file protoreflect.FileDescriptor) bool {
 		for s := range each(file.Services()) {
