@@ -36,10 +36,12 @@ func TestWatchEndsWithoutAQuorum(t *testing.T) {
 		})
 		ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
 		defer cancel()
+		var last error
 		for _, err := range c.Watch(ctx, bucket, client.WatchOptions{From: from}) {
-			if err != nil && !errors.Is(err, client.ErrQuorum) {
-				t.Errorf("the watch ends with %v, want ErrQuorum", err)
-			}
+			last = err
+		}
+		if !errors.Is(last, client.ErrQuorum) {
+			t.Errorf("the watch ends with %v, want ErrQuorum", last)
 		}
 	})
 }

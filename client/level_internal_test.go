@@ -1,11 +1,17 @@
 package client
 
-import "testing"
+import (
+	"math"
+	"testing"
+)
 
 // TestReplicaCountsSaturate checks that a replica count of 2^32 + 1 saturates instead of wrapping to
 // 1.
 func TestReplicaCountsSaturate(t *testing.T) {
-	const many = 1<<32 + 1
+	if math.MaxInt == math.MaxInt32 {
+		t.Skip("an int cannot exceed a uint32 on this platform")
+	}
+	const many = min(1<<32+1, math.MaxInt)
 	change := RingChange{N: many, Datacenters: Datacenters{"eu": many}}.proto()
 	for what, got := range map[string]uint32{
 		"W": Replicas(many).proto().GetReplicas(), "N": change.GetN(), "a datacenter's": change.GetDatacenters()["eu"],

@@ -189,10 +189,11 @@ func TestRingIsRefreshed(t *testing.T) {
 			put(t, c, client.NewKey(fmt.Sprintf("k%d", i), ""), "v")
 		}
 		before := cluster.Nodes[1].Calls("Ring") + cluster.Nodes[2].Calls("Ring")
+		ctx := timeoutContext(t)
 		for cluster.Nodes[1].Calls("Ring")+cluster.Nodes[2].Calls("Ring") < before+2 {
 			select {
 			case <-time.After(time.Millisecond):
-			case <-timeoutContext(t).Done():
+			case <-ctx.Done():
 				t.Fatal("the ring is not refreshed")
 			}
 		}

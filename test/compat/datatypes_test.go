@@ -43,7 +43,8 @@ func TestDataTypesNeedThisVersion(t *testing.T) {
 			t.Errorf("%v: the earlier CLI reads %+v, want 7", r, got)
 		}
 		c.Terminate(proctest.WaitTimeout, c.All()...)
-		if got := runCommand(t, earlier.starling, "", c.Node(1).Process.Args...); got.code != 1 {
+		if got := runCommand(t, earlier.starling, "", c.Node(1).Process.Args...); got.code != 1 ||
+			!strings.Contains(got.stderr, "format") {
 			t.Errorf("%v: the earlier release did not refuse the directory: %+v", r, got)
 		}
 	}

@@ -54,7 +54,8 @@ func TestSchemasNeedThisVersion(t *testing.T) {
 		return writeSchemas(t, c.Node(0), "late") == [2]error{}
 	})
 	c.Terminate(proctest.WaitTimeout, c.All()...)
-	if got := runCommand(t, earlier.starling, "", c.Node(0).Process.Args...); got.code != 1 {
+	if got := runCommand(t, earlier.starling, "", c.Node(0).Process.Args...); got.code != 1 ||
+		!strings.Contains(got.stderr, "format") {
 		t.Errorf("the earlier release did not refuse to start: %+v", got)
 	}
 }

@@ -193,6 +193,9 @@ func (w *counters) killRandomNodes(c *Cluster, cl *client.Client, length time.Du
 		}
 		worst = max(worst, time.Since(until))
 	}
+	if until.IsZero() {
+		w.t.Error("DescribeArchive never reported a restorable time")
+	}
 	return until, worst, down
 }
 

@@ -112,10 +112,10 @@ func TestAgainstOracle(t *testing.T) {
 				// FindCovered may miss a version that is covered only through a delete without a
 				// context.
 				if found && !slices.ContainsFunc(from, func(a int) bool { return o.must[a][p] }) {
-					t.Fatalf("seed %d, %v: Overlap(%v) = %d", seed, it.Key, from, p)
+					t.Fatalf("seed %d, %v: FindCovered(%v) = %d", seed, it.Key, from, p)
 				}
 				if !found && wantFound && !slices.ContainsFunc(it.Writes, func(w item.Write) bool { return w.Op.CoversAll }) {
-					t.Fatalf("seed %d, %v: Overlap(%v) finds nothing", seed, it.Key, from)
+					t.Fatalf("seed %d, %v: FindCovered(%v) finds nothing", seed, it.Key, from)
 				}
 			}
 			all := make([]int, len(it.Writes))

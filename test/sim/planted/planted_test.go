@@ -83,8 +83,7 @@ func TestNothingPlanted(t *testing.T) {
 	for _, test := range []string{
 		restoreTest, deletesTest, watermarksTest, rebalanceTest, fsyncTest, tiesTest, changedHintTest, fullStateTest,
 		dataTypesTest, linearizableTest, formerOwnerTest, batchWriteTest, batchReadTest, guaranteesTest,
-		indexEntriesTest, indexQueriesTest,
-		transactionRulesTest,
+		indexEntriesTest, indexQueriesTest, transactionRulesTest, hotKeysTest,
 	} {
 		if failure := runTest(t, build(t), test, ""); failure != "" {
 			t.Errorf("test failure with no bug enabled: %s", failure)
