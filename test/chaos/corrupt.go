@@ -102,10 +102,13 @@ func (in *injector) rollBack(e Event) error {
 		return errNoDiskAccess
 	}
 	return in.each(e.Nodes, func(i int) error {
+		dir := disks.DataDir(i)
+		if _, err := os.Stat(snapshotDir(dir)); err != nil {
+			return fmt.Errorf("no snapshot to roll back to: %w", err)
+		}
 		if err := in.cluster.Kill(i); err != nil && !errors.Is(err, errNotRunning) {
 			return err
 		}
-		dir := disks.DataDir(i)
 		return errors.Join(os.RemoveAll(dir), os.Rename(snapshotDir(dir), dir))
 	})
 }

@@ -104,20 +104,16 @@ func (d *disk) unmount() {
 
 // setFaults replaces the active faults. The zero value clears them.
 func (d *disk) setFaults(a diskFaults) {
-	d.mu.Lock()
-	defer d.mu.Unlock()
-	d.faults = a
-	close(d.changed)
-	d.changed = make(chan struct{})
+	d.updateFaults(func(active *diskFaults) { *active = a })
 }
 
-// updateFaults applies f to the active faults.
+// updateFaults applies f to the active faults. It calls f with d.mu held.
 func (d *disk) updateFaults(f func(a *diskFaults)) {
 	d.mu.Lock()
-	a := d.faults
-	d.mu.Unlock()
-	f(&a)
-	d.setFaults(a)
+	defer d.mu.Unlock()
+	f(&d.faults)
+	close(d.changed)
+	d.changed = make(chan struct{})
 }
 
 // mount is one node instance's access to a disk. After a crash, the instance runs briefly on a

@@ -13,7 +13,7 @@ import (
 )
 
 var (
-	seeds  = flag.Int("seeds", 200, "how many seeds TestSeeds runs; at most 4 with -short")
+	seeds  = flag.Int("seeds", 200, "how many seeds TestSeeds runs; only one with -short")
 	first  = flag.Uint64("first", 1, "the first seed")
 	every  = flag.Uint64("every", 1, "take every so-many-th seed: those that 3 divides may have moves of the ring")
 	faults = flag.String("faults", "", "comma-separated numbers of the only faults to keep of a seed's plan; \"none\" for none")

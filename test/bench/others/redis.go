@@ -154,8 +154,11 @@ func (c *redisConn) reply(sent error) ([]byte, error) {
 		return nil, fmt.Errorf("redis: %s", text)
 	case '$':
 		size, err := strconv.Atoi(string(text))
-		if err != nil || size < 0 || size > maxReply {
+		if err != nil || size < 0 {
 			return nil, err // -1: no value
+		}
+		if size > maxReply {
+			return nil, fmt.Errorf("redis: a reply of %d bytes exceeds the limit of %d", size, maxReply)
 		}
 		value := make([]byte, size+2)
 		_, err = io.ReadFull(c.r, value)
