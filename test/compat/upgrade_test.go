@@ -22,10 +22,17 @@ import (
 // throughout.
 func TestRollingUpgrade(t *testing.T) {
 	long.Test(t)
-	release.Each(t, rollingUpgrade)
+	release.Each(t, func(t *testing.T, r release.Release) { rollingUpgrade(t, r, false) })
 }
 
-func rollingUpgrade(t *testing.T, r release.Release) {
+// TestUpgradeThenEnableTLS enables TLS after a rolling upgrade from the only release whose clients
+// do not support it.
+func TestUpgradeThenEnableTLS(t *testing.T) {
+	long.Test(t)
+	rollingUpgrade(t, release.First, true)
+}
+
+func rollingUpgrade(t *testing.T, r release.Release, enableTLS bool) {
 	earlier := earlierRelease(t, r)
 	present, err := proctest.Binary()
 	if err != nil {
@@ -78,7 +85,7 @@ func rollingUpgrade(t *testing.T, r release.Release) {
 		enableBackups(t, c, present)
 		l.await(t)
 	}
-	if r == release.First { // the only release whose clients have no TLS
+	if enableTLS {
 		migrateToTLS(t, c, present, func() { l.await(t) })
 	}
 	l.check(t)
