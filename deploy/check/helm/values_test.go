@@ -140,7 +140,7 @@ func TestUnknownValues(t *testing.T) {
 
 // TestPreviousValuesFile checks that the previous release's values file selects today's defaults.
 func TestPreviousValuesFile(t *testing.T) {
-	release.Second.Need(t, root)
+	release.Second.RequireCommit(t, root)
 	cmd := exec.Command("git", "show", release.Second.Commit+":deploy/helm/values.yaml")
 	cmd.Stderr = os.Stderr
 	values, err := cmd.Output()

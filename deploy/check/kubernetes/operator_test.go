@@ -37,7 +37,7 @@ var buildImages = sync.OnceValue(func() error {
 
 func images(t *testing.T) map[string]string {
 	t.Helper()
-	release.Second.Need(t, root)
+	release.Second.RequireCommit(t, root)
 	if err := buildImages(); err != nil {
 		t.Fatal(err)
 	}
