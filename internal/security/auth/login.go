@@ -112,7 +112,7 @@ func (l *Authenticator) Login(ctx context.Context, user, addr string, password s
 	src := newLoginSource(user, addr)
 	current := l.manager.current.Load()
 	stored := current.doc.passwords[user]
-	digest := digestPassword(password, stored.lastChangeHLC())
+	digest := digestPassword(password, stored)
 	// Reject a repeat of the last wrong password without counting it as a failure. Otherwise, a
 	// client that keeps retrying an old password would lock its user out.
 	if l.failureBackoff.isRepeat(src, digest) {
@@ -137,7 +137,7 @@ func (l *Authenticator) Login(ctx context.Context, user, addr string, password s
 	}
 	current = l.manager.current.Load() // the password may have changed during the wait
 	stored = current.doc.passwords[user]
-	digest = digestPassword(password, stored.lastChangeHLC())
+	digest = digestPassword(password, stored)
 	want, hasPassword := dummyHash, false
 	if text := stored.hash.Reveal(); text != "" && !stored.hasConflict() {
 		if want, err = parseHash(text); err != nil {

@@ -238,3 +238,21 @@ func FuzzParseHash(f *testing.F) {
 		}
 	})
 }
+
+// During disaster recovery, applications retry their passwords before the users are restored.
+func TestLoginSucceedsAfterPasswordIsImported(t *testing.T) {
+	var clock causal.HLC
+	old, m := newManagerWithKey(t, 1, &clock), newManagerWithKey(t, 2, &clock)
+	now, password := func() time.Time { return noon }, secret.New(validPassword)
+	noError(t, NewAuthenticator(old, 1, now, rand.Reader).SetPassword(t.Context(), "ann", password))
+
+	l := NewAuthenticator(m, 1, now, rand.Reader)
+	if _, err := l.Login(t.Context(), "ann", "192.0.2.1:4000", password); !errors.Is(err, ErrInvalidCredentials) {
+		t.Fatalf("login before the import returned %v, want ErrInvalidCredentials", err)
+	}
+	_, err := m.Import(BackupAt(clock, old.archivedCopy(t), ArchiveCopy{}), true)
+	noError(t, err)
+	if _, err := l.Login(t.Context(), "ann", "192.0.2.1:4000", password); err != nil {
+		t.Errorf("login after the import: %v", err)
+	}
+}

@@ -55,14 +55,14 @@ type failureRecord struct {
 }
 
 // passwordDigest is a salted hash that recognizes a repeated wrong password. The salt depends on
-// the stored password's version, so digests stop matching when the password changes.
+// the stored password, so digests stop matching when that password is changed or imported.
 type passwordDigest [sha256.Size]byte
 
 // digestSeed is random for each process, so digests are useless outside it.
 var digestSeed = maphash.MakeSeed()
 
-func digestPassword(password secret.Text, version uint64) passwordDigest {
-	salt := maphash.Comparable(digestSeed, version)
+func digestPassword(password secret.Text, stored passwordState) passwordDigest {
+	salt := maphash.String(digestSeed, fmt.Sprintf("%d %s", stored.lastChangeHLC(), stored.hash.Reveal()))
 	return sha256.Sum256(fmt.Appendf(nil, "%x %s", salt, password.Reveal()))
 }
 
