@@ -222,7 +222,8 @@ func (sl *SegmentLog) load() error {
 	return err
 }
 
-// FinishedSegments returns the finished segments that are not yet closed, oldest first.
+// FinishedSegments returns the segments that no longer accept changes and have not been released
+// with [Segment.Close], oldest first.
 func (sl *SegmentLog) FinishedSegments() []*Segment {
 	sl.mu.RLock()
 	defer sl.mu.RUnlock()

@@ -80,9 +80,9 @@ func (w *Watch) addDepartedSources(snap *metadata.Snapshot) {
 // false only if an epoch without the node was installed at least a minute before that time.
 func mayHaveWrittenAfter(history []metadata.EpochChange, d metadata.Departure, since causal.HLC) bool {
 	return !slices.ContainsFunc(history, func(c metadata.EpochChange) bool {
-		// The epoch d.Epoch does not always exclude the node. A forcibly removed node is still a
-		// member in that epoch, which either began a rebalance (KIND_BEGUN) or preceded a recovery
-		// (d.DataLost).
+		// d.Epoch is normally the first epoch without the node. After a forced removal, the node is
+		// still a member in d.Epoch if that epoch began a rebalance (KIND_BEGUN) or preceded a
+		// recovery (d.DataLost).
 		excluded := c.Kind != pb.EpochChange_KIND_BEGUN && (c.Number > d.Epoch || c.Number == d.Epoch && !d.DataLost)
 		return excluded && !causal.HLC(c.InstalledAt).Time().Add(time.Minute).After(since.Time())
 	})

@@ -80,8 +80,8 @@ func (l *transactionLoad) close() {
 	}
 }
 
-// run runs the workload until ctx ends, and returns the number of coordinators killed. A run that
-// corrupts disks kills none, because its faults need exclusive control of a process.
+// run executes the workload and kills transaction coordinators until ctx ends. It returns the number
+// of kills. It kills none if disk corruption is enabled, which needs exclusive control of a process.
 func (l *transactionLoad) run(ctx context.Context, in *injector) (kills int) {
 	if l == nil {
 		return 0

@@ -31,8 +31,9 @@ type Observation struct {
 type Log []Observation
 
 const (
-	// confirmations is the number of consecutive observations that end a period. One is not enough,
-	// because an observation is not atomic and a node reports its progress asynchronously.
+	// confirmations is the number of consecutive observations needed to conclude that streaming or
+	// hinted handoff has finished. One is not enough, because an observation is not atomic and a
+	// node reports its progress asynchronously.
 	confirmations = 2
 	// hintDelay bounds the time between the reply to a write and its last hint. It exceeds the time
 	// for which a coordinator waits for late acknowledgements (linger in package coordinator).

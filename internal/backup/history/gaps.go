@@ -44,7 +44,7 @@ type Gap struct {
 	informational bool
 }
 
-// String names the part and its period.
+// String describes the missing part of the archive and the time range that it affects.
 func (g Gap) String() string {
 	switch {
 	case g.Span.End == causal.MaxHLC && g.Span.From == 0:

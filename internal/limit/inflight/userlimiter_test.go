@@ -10,7 +10,7 @@ import (
 func limitTen() int { return 10 }
 
 // Without contention, one user can use the whole concurrency limit. After another user's request is
-// rejected, that user is temporarily limited to half.
+// rejected, the first user is temporarily limited to half.
 func TestUserLimiter(t *testing.T) {
 	s, now := NewUserLimiter(), time.Unix(1000, 0)
 	take := func(user string, kind Kind) (UserSlot, bool) {

@@ -134,7 +134,7 @@ func (s *suite) profileAtSize(ctx context.Context, name string) error {
 	})
 }
 
-// runAtSize takes one measurement of a running cluster.
+// runAtSize runs the named benchmark of the size suite on a cluster whose data is already loaded.
 func (s *suite) runAtSize(ctx context.Context, store, name string) (_ report, err error) {
 	// A repeated seed would choose the same keys again, and find them in the caches.
 	s.numRunsAtSize++
