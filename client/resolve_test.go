@@ -142,7 +142,7 @@ func TestBatchGetResolves(t *testing.T) {
 	})
 }
 
-func TestPagesResolve(t *testing.T) {
+func TestQueryAndScanResolveSiblings(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := open(t, start(t, 1))
 		writeSiblingRange(t, c)

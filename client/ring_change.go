@@ -169,11 +169,11 @@ func (c *Client) PlanChanges(ctx context.Context, opts ...CallOption) (*RingPlan
 	return &RingPlan{
 		ID: reply.Plan, Changes: mapSlice(reply.Changes, ringChangeFromProto),
 		PartitionsBefore: int(reply.PartitionsBefore),
-		Partitions:       int(reply.Partitions), Warnings: reply.Warnings, ByN: mapSlice(reply.ByN, plannedFromProto),
+		Partitions:       int(reply.Partitions), Warnings: reply.Warnings, ByN: mapSlice(reply.ByN, replicationPlanFromProto),
 	}, nil
 }
 
-func plannedFromProto(by *pb.PlannedN) PlannedN {
+func replicationPlanFromProto(by *pb.PlannedN) PlannedN {
 	return PlannedN{
 		N: int(by.N), Moves: int(by.Moves), Bucket: by.Bucket, NBefore: int(by.NBefore),
 		Datacenters:       datacentersFromProto(by.Datacenters),

@@ -5,9 +5,9 @@ import (
 	"testing"
 )
 
-// TestActive compares the methods for an epoch's active layouts with the layouts themselves, during
+// TestEpochAgreesWithActiveLayouts compares the methods for an epoch's active layouts with the layouts themselves, during
 // rebalances and partition splits.
-func TestActive(t *testing.T) {
+func TestEpochAgreesWithActiveLayouts(t *testing.T) {
 	var seven []Member
 	for i := range 7 {
 		seven = append(seven, Member{ID: NodeID{byte(i + 1)}, Weight: 1})

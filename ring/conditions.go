@@ -92,14 +92,14 @@ func (e *Epoch) MayCommit(q Quorums, facts Facts) (blocked []Block) {
 			continue
 		}
 		for _, d := range e.oldOwnerRequirements(p, q) {
-			blocked = appendBlockIfUnmet(blocked, Block{Partition: p, N: q.N, Rule: OldFenced, Need: d.need}, d.owners,
+			blocked = appendConditionIfUnmet(blocked, Block{Partition: p, N: q.N, Rule: OldFenced, Need: d.need}, d.owners,
 				func(id NodeID) bool {
 					return facts.Epoch(id) >= e.Number
 				})
 		}
 		origin := e.NextOrigin(p, q.N)
 		for _, d := range e.streamRequirements(p, q) {
-			blocked = appendBlockIfUnmet(blocked, Block{Partition: p, N: q.N, Rule: NewComplete, Need: d.need},
+			blocked = appendConditionIfUnmet(blocked, Block{Partition: p, N: q.N, Rule: NewComplete, Need: d.need},
 				d.owners,
 				func(id NodeID) bool {
 					return facts.complete(id, p, q.N, origin)
@@ -109,8 +109,8 @@ func (e *Epoch) MayCommit(q Quorums, facts Facts) (blocked []Block) {
 	return blocked
 }
 
-// appendBlockIfUnmet counts the owners that satisfy b's rule, and appends b if there are too few.
-func appendBlockIfUnmet(blocked []Block, b Block, owners []NodeID, satisfies func(NodeID) bool) []Block {
+// appendConditionIfUnmet counts the owners that satisfy b's rule, and appends b if there are too few.
+func appendConditionIfUnmet(blocked []Block, b Block, owners []NodeID, satisfies func(NodeID) bool) []Block {
 	for _, id := range owners {
 		if satisfies(id) {
 			b.Have++

@@ -119,7 +119,7 @@ func (c *Catalog) reserveBucketName(
 		requested: requested, members: t.Members, required: t.Required, replies: make(map[ring.NodeID]*pb.BucketEntry),
 	}
 	doc := c.meta.current.Load().doc
-	droppedGen := doc.droppedGeneration(name)
+	droppedGen := doc.lastDroppedBucketGeneration(name)
 	local, err := c.grantReservation(ctx, requested, droppedGen, epoch.Number)
 	if err != nil {
 		return reserveUndecided, nil, err

@@ -201,9 +201,9 @@ func (c *Catalog) handleReservation(ctx context.Context, req *pb.PushState) (*pb
 	return &pb.PushStateReply{Document: raw, Knows: FeatureLevel}, nil
 }
 
-// droppedGeneration returns the highest generation of a bucket name that is known to have been
+// lastDroppedBucketGeneration returns the highest generation of a bucket name that is known to have been
 // dropped, or 0. The generation increases each time the name is reused.
-func (d *Document) droppedGeneration(name string) uint64 {
+func (d *Document) lastDroppedBucketGeneration(name string) uint64 {
 	e := d.wire.GetBuckets()[name]
 	if e == nil || e.GetDropped() {
 		return e.GetGeneration()

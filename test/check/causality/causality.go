@@ -111,7 +111,7 @@ func checkReads(it *item.Item) (out []history.Violation) {
 		var wanted []int
 		for _, v := range versions {
 			if a := dots[v.Dot.Actor]; a != nil {
-				wanted = append(wanted, a.requiredBefore(v.Dot.HLC)...)
+				wanted = append(wanted, a.requiredEarlierWrites(v.Dot.HLC)...)
 			}
 		}
 		wanted = slices.DeleteFunc(slices.Clone(wanted), it.MayBePurged)
@@ -152,10 +152,10 @@ type actorWrite struct {
 	uncovered      []int
 }
 
-// requiredBefore returns the indexes of the earlier writes that a result must account for if it
+// requiredEarlierWrites returns the indexes of the earlier writes that a result must account for if it
 // contains the actor's dot with timestamp at. It leaves out the writes that this dot's own write
 // supersedes, which avoids repeating the search for them in every read.
-func (a *actorHistory) requiredBefore(at causal.HLC) []int {
+func (a *actorHistory) requiredEarlierWrites(at causal.HLC) []int {
 	i, found := slices.BinarySearchFunc(a.writes, at, func(m actorWrite, at causal.HLC) int {
 		return cmp.Compare(m.at, at)
 	})
