@@ -19,6 +19,7 @@ import (
 // although it never creates such files itself.
 func TestDowngradeAndUpgrade(t *testing.T) {
 	long.Test(t)
+	t.Parallel()
 	release.Each(t, downgradeAndUpgrade)
 }
 

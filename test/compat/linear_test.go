@@ -16,6 +16,7 @@ import (
 // of such a bucket, the earlier release refuses to start on it.
 func TestLinearNeedsThisVersion(t *testing.T) {
 	long.Test(t)
+	t.Parallel()
 	earlier := earlierRelease(t, release.First)
 	present, err := proctest.Binary()
 	if err != nil {

@@ -21,6 +21,7 @@ var rewrite = flag.Bool("rewrite", false, "regenerate testdata with the earlier 
 // every release. Fields may be added, but none may be removed or change its type.
 func TestOutput(t *testing.T) {
 	long.Test(t)
+	t.Parallel()
 	present, err := proctest.Binary()
 	if err != nil {
 		t.Fatal(err)

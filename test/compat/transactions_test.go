@@ -46,6 +46,7 @@ func wantIndexRefused(t *testing.T, n *proctest.Node) {
 // are upgraded, and that an earlier release then refuses the data directory.
 func TestTransactionsNeedThisVersion(t *testing.T) {
 	long.Test(t)
+	t.Parallel()
 	earlier := earlierRelease(t, release.Second)
 	present, err := proctest.Binary()
 	if err != nil {

@@ -22,6 +22,7 @@ import (
 // throughout.
 func TestRollingUpgrade(t *testing.T) {
 	long.Test(t)
+	t.Parallel()
 	release.Each(t, func(t *testing.T, r release.Release) { rollingUpgrade(t, r, false) })
 }
 
@@ -110,6 +111,7 @@ func rollingUpgrade(t *testing.T, r release.Release, enableTLS bool) {
 // no node is upgraded.
 func TestNewClientsOnOldNodes(t *testing.T) {
 	long.Test(t)
+	t.Parallel()
 	release.Each(t, func(t *testing.T, r release.Release) {
 		earlier := earlierRelease(t, r)
 		present, err := buildCurrent()
