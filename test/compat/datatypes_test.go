@@ -44,7 +44,7 @@ func TestDataTypesNeedThisVersion(t *testing.T) {
 		}
 		c.Terminate(proctest.WaitTimeout, c.All()...)
 		if got := runCommand(t, earlier.starling, "", c.Node(1).Process.Args...); got.code != 1 ||
-			!strings.Contains(got.stderr, "format") {
+			!strings.Contains(got.stderr, "malformed cluster document") {
 			t.Errorf("%v: the earlier release did not refuse the directory: %+v", r, got)
 		}
 	}

@@ -55,7 +55,7 @@ func TestSchemasNeedThisVersion(t *testing.T) {
 	})
 	c.Terminate(proctest.WaitTimeout, c.All()...)
 	if got := runCommand(t, earlier.starling, "", c.Node(0).Process.Args...); got.code != 1 ||
-		!strings.Contains(got.stderr, "format") {
+		!strings.Contains(got.stderr, "only later versions") {
 		t.Errorf("the earlier release did not refuse to start: %+v", got)
 	}
 }
