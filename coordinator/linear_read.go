@@ -18,7 +18,8 @@ import (
 //
 // The read takes one round trip if a majority of the owners have voted for the same version.
 // Otherwise it first asks more owners to accept the newest version, and uses a new ballot if they
-// refuse. An expired value is replaced by a tombstone before the read returns.
+// refuse. An expired value is replaced by a tombstone before the read returns. Stale owners are
+// repaired in the background.
 //
 // The error is ErrClosed or a *QuorumError of kind ErrTooFewLiveReplicas, ErrTooFewResponses or
 // ErrWriteBackFailed.
@@ -136,7 +137,7 @@ func (l *linearizableRead) attempt(timeout time.Duration) (state causal.State, o
 		case step.Send.Kind != register.NoMessage:
 			numPending += l.pl.numOwners
 			l.recorder.recordBroadcast(l.pl, step.Send.Kind)
-			l.c.broadcast(l.ctx, l.req.Item, l.pl, step.Send, l.votes, nil)
+			l.c.broadcast(l.ctx, l.req.Item, l.pl, step.Send, l.votes, l.newRepairObserver(step.Send.Kind))
 		}
 		step = register.Step[causal.State]{}
 		v, ok, err := l.awaitVote(deadline)
@@ -166,6 +167,16 @@ func (l *linearizableRead) attempt(timeout time.Duration) (state causal.State, o
 			step, deadline = read.WriteBack(), time.Now().Add(timeout)
 		}
 	}
+}
+
+// newRepairObserver returns the observer that triggers read repair from the answers to a Paxos
+// query. It returns nil for other messages, and during a rebalance, when new owners are expected to
+// lack items.
+func (l *linearizableRead) newRepairObserver(kind register.Kind) voteObserver {
+	if kind != register.Query || l.pl.epoch.Joint() {
+		return nil
+	}
+	return &divergenceDetector{c: l.c, item: l.req.Item, group: l.req.Group, numOwners: l.pl.numOwners}
 }
 
 // expectedLatency returns the time within which all owners usually answer.

@@ -199,12 +199,14 @@ func (r *paxosRound) send(m register.Message[causal.State]) {
 	r.lastMessage, r.newerEpochOwners, r.cannotAcceptOwners = m, 0, 0
 	r.votes = make(chan vote, 2*r.pl.numOwners) // a new channel discards votes on earlier messages
 	item := r.waiters[0].req.Item
+	var observer voteObserver
 	if r.hints = nil; m.Kind == register.Accept {
-		r.hints = &proposalHints{c: r.c, item: item, epoch: r.pl.epoch.Number}
+		r.hints = &proposalHints{c: r.c, item: item, ballot: m.Ballot, epoch: r.pl.epoch.Number}
+		observer = r.hints
 	}
 	r.numBroadcasts++
 	r.recorder.recordBroadcast(r.pl, m.Kind)
-	r.c.broadcast(r.waiters[0].ctx, item, r.pl, m, r.votes, r.hints)
+	r.c.broadcast(r.waiters[0].ctx, item, r.pl, m, r.votes, observer)
 }
 
 // awaitVote returns the next response from an owner. ok is false if the deadline passes or all of

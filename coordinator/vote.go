@@ -44,15 +44,20 @@ func (pl *placement) majoritySize() (need int) {
 	return need
 }
 
+// voteObserver receives each owner's response to a Paxos message, even after the request has ended.
+type voteObserver interface {
+	// observeVote may be called concurrently and must not block. If err is set, the answer is zero.
+	observeVote(owner ring.NodeID, answer register.Answer[causal.State], err error)
+}
+
 // broadcast sends a Paxos message to all owners and delivers their responses to votes, which must
-// have capacity for two votes per owner (see fetchEpochAndResendVote). If hints is not nil, owners
-// that do not grant the message are added to it, even after the caller has stopped reading votes.
+// have capacity for two votes per owner (see fetchEpochAndResendVote). observer may be nil.
 //
 // An accept message goes to this node first, because this node passes the proposal to the backup
 // archive. The archive must not lack a value that other owners have accepted.
 func (c *Coordinator) broadcast(
 	ctx context.Context, item causal.ItemKey, pl *placement, m register.Message[causal.State],
-	votes chan<- vote, hints *proposalHints,
+	votes chan<- vote, observer voteObserver,
 ) {
 	req := &VoteRequest{Item: item, Group: pl.group, Message: m, Epoch: pl.epoch.Number}
 	if m.Kind == register.Accept {
@@ -65,10 +70,8 @@ func (c *Coordinator) broadcast(
 			if err != nil {
 				a = register.Answer[causal.State]{}
 			}
-			// An owner that refused the proposal also needs a hint. It has promised a higher ballot
-			// to a competing coordinator, but that coordinator may never send it a value.
-			if !a.Granted && a.Accepted.Compare(req.Ballot) < 0 {
-				hints.add(pl.nodes[replica], err)
+			if observer != nil {
+				observer.observeVote(pl.nodes[replica], a, err)
 			}
 			votes <- vote{replica: replica, answer: a, err: err}
 		})
@@ -105,19 +108,21 @@ func (c *Coordinator) fetchEpochAndResendVote(ctx context.Context, pl *placement
 // proposalHints collects the owners that did not accept a proposal. If the proposal is chosen, this
 // node stores hints for them, as it does after a put.
 type proposalHints struct {
-	c     *Coordinator
-	item  causal.ItemKey
-	epoch uint64 // ring epoch with which the proposal was routed
+	c      *Coordinator
+	item   causal.ItemKey
+	ballot causal.Ballot
+	epoch  uint64 // ring epoch with which the proposal was routed
 
 	mu     sync.Mutex
 	chosen bool          // a majority has accepted the proposal
 	owners []ring.NodeID // owners whose hints have not been stored yet
 }
 
-// add records an owner that needs a hint. It ignores this node, and nodes that reported a newer
-// epoch, because they may no longer be owners. m may be nil.
-func (m *proposalHints) add(owner ring.NodeID, err error) {
-	if m == nil || owner == m.c.self || newestStaleEpochError(err) != nil {
+// observeVote records a remote owner that lacks the proposal, whatever the reason. An owner that
+// promised a higher ballot to a competing coordinator may never get a value from that coordinator.
+// If a node is no longer an owner, hinted handoff redirects its hint to the current owners.
+func (m *proposalHints) observeVote(owner ring.NodeID, a register.Answer[causal.State], _ error) {
+	if owner == m.c.self || a.Granted || a.Accepted.Compare(m.ballot) >= 0 {
 		return
 	}
 	m.mu.Lock()

@@ -1,0 +1,76 @@
+package coordinator
+
+import (
+	"context"
+	"sync"
+	"time"
+
+	"github.com/starling-db/starling/causal"
+	"github.com/starling-db/starling/internal/register"
+	"github.com/starling-db/starling/ring"
+)
+
+// minRepairAge is how old an item's last write must be before a linearizable read repairs the item.
+// Until then, the owners probably differ only because the write is still in flight.
+const minRepairAge = time.Second
+
+// divergenceDetector compares the owners' answers to a linearizable read, including the answers
+// that arrive after the read has returned. It starts a read repair if all owners answer and their
+// accepted ballots differ. Hinted handoff is not enough to make owners converge, because a
+// coordinator can crash before it stores its hints.
+//
+// The detector retains no values, so an unresponsive owner does not keep them in memory.
+type divergenceDetector struct {
+	c         *Coordinator
+	item      causal.ItemKey
+	group     int // the bucket's replication group
+	numOwners int
+
+	mu          sync.Mutex
+	numAnswers  int
+	firstBallot causal.Ballot // accepted ballot in the first answer
+	diverged    bool          // a later answer had a different accepted ballot
+	lastWriteAt causal.HLC    // newest timestamp in any answer
+}
+
+// observeVote implements voteObserver.
+func (d *divergenceDetector) observeVote(_ ring.NodeID, a register.Answer[causal.State], err error) {
+	if err != nil {
+		return
+	}
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	if d.numAnswers == 0 {
+		d.firstBallot = a.Accepted
+	}
+	d.numAnswers++
+	d.diverged = d.diverged || a.Accepted != d.firstBallot
+	d.lastWriteAt = max(d.lastWriteAt, a.Value.MaxHLC(), causal.HLC(a.Accepted.Number))
+	if d.numAnswers == d.numOwners && d.diverged &&
+		d.c.clock.Peek().Millis()-d.lastWriteAt.Millis() >= minRepairAge.Milliseconds() {
+		d.c.startLinearizableRepair(d.item, d.group)
+	}
+}
+
+// startLinearizableRepair reads an item from all owners in the background. Like any Get, that read
+// sends the newest version to the owners that lack it. If the repair fails, or too many repairs are
+// running, it is left to the next read.
+func (c *Coordinator) startLinearizableRepair(item causal.ItemKey, group int) {
+	if c.beginRequest() != nil {
+		return
+	}
+	defer c.runningWork.Done()
+	select {
+	case c.linearRepairSem <- struct{}{}:
+	default:
+		return
+	}
+	c.spawn(func() {
+		defer func() { <-c.linearRepairSem }()
+		ctx, cancel := context.WithTimeout(c.closeCtx, lingerTimeout)
+		defer cancel()
+		_, _ = c.Get(ctx, GetRequest{
+			Item: item, Group: group, R: ring.All, Policy: causal.Linear, Strict: true, Sync: true,
+		})
+	})
+}

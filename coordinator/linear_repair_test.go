@@ -1,0 +1,68 @@
+package coordinator
+
+import (
+	"context"
+	"slices"
+	"sync/atomic"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/starling-db/starling/ring"
+)
+
+// An owner that rejects a chosen proposal because it has a newer epoch still needs the value. If
+// the rebalance is aborted, range streaming does not deliver it.
+func TestOwnerWithNewerEpochGetsHint(t *testing.T) {
+	bubble(t, func(t *testing.T) {
+		m := newStaleEpochRebalance(t, func(m *fakeRebalance) []*fakeNode { return m.base[:2] })
+		proposer, rejecter := m.base[0], m.base[2]
+		rejecter.setFaults(10*time.Millisecond, false, false) // answers after the majority
+		change(t, proposer, request(m.item, 1, conditionalPut("a", Condition{})))
+		time.Sleep(time.Second)
+		if got := proposer.hinted(m.item); !slices.Equal(got, []ring.NodeID{rejecter.id}) {
+			t.Errorf("hint targets = %v, want %v", got, rejecter.id)
+		}
+	})
+}
+
+// A read repair costs an extra read from every owner, so it must start only when it is useful.
+func TestLinearizableReadRepairConditions(t *testing.T) {
+	for name, tc := range map[string]struct {
+		downDuringWrite, downDuringRead bool // applies to one owner
+		writeAge                        time.Duration
+		wantRepair                      bool
+	}{
+		"stale owner":  {downDuringWrite: true, writeAge: time.Minute, wantRepair: true},
+		"owners agree": {writeAge: time.Minute},
+		"recent write": {downDuringWrite: true, writeAge: 100 * time.Millisecond},
+		"owner down":   {downDuringWrite: true, downDuringRead: true, writeAge: time.Minute},
+	} {
+		t.Run(name, func(t *testing.T) {
+			bubble(t, func(t *testing.T) {
+				item, owners := newFakeCluster(t, 3).item("k", 3)
+				owners[2].setFaults(0, tc.downDuringWrite, false)
+				change(t, owners[0], request(item, 1, conditionalPut("a", Condition{})))
+				time.Sleep(tc.writeAge)
+				owners[2].setFaults(0, tc.downDuringRead, false)
+
+				var repaired atomic.Bool
+				replicas := owners[0].replicas()
+				read := replicas.read
+				replicas.read = func(ctx context.Context, to ring.NodeID, req ReadRequest, done func(ReadReply, error)) {
+					repaired.Store(true)
+					read(ctx, to, req, done)
+				}
+				coord := newTestCoordinator(testOptions{Cluster: owners[0].cluster(), Replicas: replicas})
+				defer coord.Close()
+				if _, err := coord.GetLinearizable(t.Context(), GetRequest{Item: item, Group: 3}); err != nil {
+					t.Fatal(err)
+				}
+				synctest.Wait()
+				if got := repaired.Load(); got != tc.wantRepair {
+					t.Errorf("read repair started = %v, want %v", got, tc.wantRepair)
+				}
+			})
+		})
+	}
+}
