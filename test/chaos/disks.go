@@ -19,8 +19,8 @@ type diskAccessor interface {
 	DataDir(i int) string
 }
 
-// repairTime is the time allowed for read repairs that continue after the last read has returned.
-const repairTime = time.Second
+// minRepairAge is how old the last write to a linearizable item must be before a read repairs it.
+const minRepairAge = time.Second
 
 // inspectDisks adds the replicas on the disks of a stopped cluster to run.Finals, and counts the
 // remaining hints.

@@ -293,13 +293,13 @@ func quiesce(
 // killed after reaching its quorum, the remaining owners depend on read repair. The final reads
 // triggered it but return before it completes, so finishRepairs reads every item again.
 func finishRepairs(ctx context.Context, cl *client.Client, run *history.Run) (*client.Ring, error) {
+	workers.Sleep(ctx, minRepairAge)
 	if _, err := readFinals(ctx, cl, run.Ops); err != nil {
 		return nil, err
 	}
 	if _, err := workload.WaitForHandoff(ctx, cl, drainTimeout); err != nil {
 		return nil, err
 	}
-	workers.Sleep(ctx, repairTime)
 	return cl.Ring(ctx)
 }
 
@@ -308,7 +308,10 @@ func finishRepairs(ctx context.Context, cl *client.Client, run *history.Run) (*c
 func readFinals(ctx context.Context, cl *client.Client, ops []history.Op) ([]history.Final, error) {
 	var line, others history.Run
 	line.Ops, others.Ops = lines.Split(ops)
-	err := errors.Join(workload.ReadFinals(ctx, cl, &others), workload.ReadFinals(ctx, cl, &line, client.R(client.Quorum)))
+	// WithExplain routes the reads through a coordinator, which queries and repairs all owners. A
+	// client-coordinated read would contact only a majority.
+	err := errors.Join(workload.ReadFinals(ctx, cl, &others),
+		workload.ReadFinals(ctx, cl, &line, client.R(client.Quorum), client.WithExplain()))
 	return append(others.Finals, line.Finals...), err
 }
 
