@@ -184,8 +184,8 @@ func TestPartitionedHolder(t *testing.T) {
 	})
 }
 
-// For a while no reply to a write arrives, though the writes take effect. The holder keeps the
-// lease, and can release it.
+// The holder keeps its lease, and can release it, if renewals take effect but their replies are
+// temporarily lost.
 func TestLostReplies(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		cluster := memcluster.Start(t, 3)

@@ -29,7 +29,7 @@ type optionCase struct {
 	found, notified bool
 }
 
-// holder reads the lease.
+// holder returns the lease stored in bucket, or the zero Info if it is not held.
 func (c *optionCase) holder(bucket string) Info {
 	i, err := Get(c.t.Context(), c.client, c.name, Bucket(bucket))
 	if err != nil {
@@ -142,7 +142,8 @@ func TestOptionMatrix(t *testing.T) {
 	})
 }
 
-// declaredOptions returns the exported functions that return an Option, and those that take some.
+// declaredOptions parses the package and returns the names of the exported Option constructors and
+// of the exported functions that accept options.
 func declaredOptions(t *testing.T) (options, functions []string) {
 	files, err := filepath.Glob("*.go")
 	if err != nil {

@@ -15,8 +15,8 @@ func hang(ctx context.Context, _ string, _ any) error {
 	return ctx.Err()
 }
 
-// The test runs in fake time. Whichever node stops answering, and whenever the lease becomes free
-// after that, a waiter gets it within 3 s.
+// A waiting client acquires a released lease within 3 s of fake time, even if one node is paused.
+// The test pauses each node in turn and varies the delay before the release.
 func TestWaiterFailsOverFromPausedNode(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		cluster := memcluster.Start(t, 3)

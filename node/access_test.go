@@ -48,8 +48,8 @@ func serializeResponse(reply proto.Message, err error) string {
 	return string(raw) + string(details)
 }
 
-// writeOnlyUserCannotRead triggers every write response and the rejection of all other calls on an item with
-// siblings. No response may contain a value or a sort key.
+// writeOnlyUserCannotRead sends valid and invalid writes, and the calls that must be denied, as a
+// user with only the write permission. No response or error may reveal a stored value or sort key.
 func writeOnlyUserCannotRead(t *testing.T, g *secureNode) {
 	const secret = "PLANTED"
 	g.bucket("letters")
@@ -188,7 +188,8 @@ func (s *session) get(bucket string) (codes.Code, error) {
 	return codes.Code(replies.GetReplies()[0].GetError().GetCode()), nil
 }
 
-// revokedWhileOpen revokes a permission while a session is open and a scan is in flight.
+// revokedWhileOpen checks that revoking a permission takes effect on an open session and on a scan
+// in flight.
 func revokedWhileOpen(t *testing.T, g *secureNode) {
 	g.bucket("large")
 	admin := g.kv("admin")
@@ -225,7 +226,7 @@ func revokedWhileOpen(t *testing.T, g *secureNode) {
 	}
 }
 
-// expiredWhileOpen keeps a session open for longer than its certificate is valid.
+// expiredWhileOpen checks that the node ends a session when the client's certificate expires.
 func expiredWhileOpen(t *testing.T, g *secureNode) {
 	g.grant(&pb.Grant{To: "brief", Right: pb.Right_RIGHT_READ, Bucket: "default"})
 	app := pb.NewKVClient(g.conn(g.tlsConfigFor(user("brief"), 6*time.Second)))
@@ -253,8 +254,8 @@ func expiredWhileOpen(t *testing.T, g *secureNode) {
 	}
 }
 
-// tokensOfAnotherBucket presents the page tokens and causal contexts of one bucket to another
-// bucket with the same keys.
+// tokensOfAnotherBucket checks that the page tokens and causal contexts of one bucket are rejected
+// by another bucket with the same keys.
 func tokensOfAnotherBucket(t *testing.T, g *secureNode) {
 	g.bucket("theirs")
 	g.bucket("mine")

@@ -18,11 +18,12 @@ import (
 	"github.com/starling-db/starling/test/memcluster"
 )
 
-// checkedArchive is an archive of one node, whose listings of the whole cluster folder are counted.
+// checkedArchive wraps a node's archive store so that a test can count, pad or block the listings
+// of the whole cluster folder.
 type checkedArchive struct {
 	dir      string
 	listings atomic.Int64
-	extra    atomic.Int64 // the number of foreign entries that each such listing adds
+	extra    atomic.Int64 // number of fake entries appended to each listing
 	hang     atomic.Bool
 }
 
@@ -88,7 +89,7 @@ func TestArchiveCheckHasBoundedCost(t *testing.T) {
 		}); n != 0 {
 			t.Errorf("progress polls and scrapes listed the archive %d times", n)
 		}
-		a.extra.Store(200_000) // 200 requests, so a result is reused for about 20 s
+		a.extra.Store(200_000) // takes 200 list requests, so the result is cached for about 20 s
 		if n := poll(func() {
 			_, err := cl.CheckArchive(t.Context())
 			must(t, err)

@@ -92,7 +92,7 @@ func writeOldArchive(t *testing.T, file string) {
 		return err == nil
 	})
 	for i := range 8 {
-		write(10+3*i, 40, "new ") // creates packs if packPeriod in internal/backup/spool is temporarily 6 s
+		write(10+3*i, 40, "new ") // to get packs, temporarily set packPeriod in internal/backup/spool to 6 s
 		time.Sleep(time.Second)
 	}
 	c.put(0, &pb.PutRequest{Bucket: "carts", Key: key("k0001", ""), Value: []byte("sibling")})

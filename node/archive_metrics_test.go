@@ -59,7 +59,7 @@ func TestArchiveMetrics(t *testing.T) {
 		uploads := figure("uploads_total")
 		put()
 		time.Sleep(5 * time.Minute)
-		// Idle nodes advance the archive only once a minute.
+		// Allow an extra minute: idle nodes advance the latest restorable time only once a minute.
 		if loss := figure("loss_seconds"); loss < 290 || loss > 370 {
 			t.Errorf("loss is %v s after 300", loss)
 		}

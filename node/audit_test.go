@@ -59,7 +59,8 @@ func TestEachRefusedAdministrativeCallIsAudited(t *testing.T) {
 	}
 }
 
-// The request is not valid protobuf, so the error shows whether the node tried to decode it.
+// A node checks the caller's permissions before it decodes a large administrative request. The
+// request is not valid protobuf, so the error shows whether the node tried to decode it.
 func TestLargeAdministrativeRequestsAreAuthorizedFirst(t *testing.T) {
 	g := startLoginNode(t)
 	request := &emptypb.Empty{}

@@ -165,7 +165,7 @@ func (s *batchScript) delete(step string, items []*pb.BatchPutItem) {
 }
 
 func (s *batchScript) get(step string) (contexts [][]byte) {
-	synctest.Wait() // for the owners outside the write quorum
+	synctest.Wait() // let the write reach the owners outside its quorum
 	var batch *pb.BatchGetResponse
 	if s.batched {
 		var err error

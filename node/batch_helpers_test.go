@@ -77,7 +77,8 @@ func defaultBucketItem(n *node.Node, k *pb.ItemKey) causal.ItemKey {
 	return causal.ItemKey{Bucket: n.BucketID("default"), Partition: k.GetPartitionKey(), Sort: k.GetSortKey()}
 }
 
-// wantReplicaValues checks the values in a node's own storage, which triggers no read repair.
+// wantReplicaValues checks the values in a node's store. It reads the store directly to avoid
+// triggering read repair.
 func wantReplicaValues(t *testing.T, n *node.Node, keys []*pb.ItemKey, want ...string) {
 	t.Helper()
 	for _, k := range keys {

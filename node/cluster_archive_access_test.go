@@ -19,7 +19,8 @@ import (
 	"github.com/starling-db/starling/test/memarchive"
 )
 
-// A restore must not silently bring back a permission whose revocation the archive lacks.
+// A restore plan must warn if it may bring back a revoked permission, for example because the
+// revocation was never archived.
 func TestRevocationThatIsNotArchived(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := &proxyWorld{T: t, key: archive.Key{1}, keyFile: filepath.Join(t.TempDir(), "key"), archiveBackend: memarchive.New()}
@@ -59,7 +60,8 @@ func TestRevocationThatIsNotArchived(t *testing.T) {
 			expect(0, after, "")
 		}
 
-		// The copy that has a later revocation is damaged.
+		// Plan a restore to a time before a revocation, then corrupt the archived copy of the
+		// grants that records the revocation.
 		must(t, n.ChangeLocalGrant(grant, false))
 		expect(0, fired, "")
 		at := time.Now().UnixMilli()
@@ -94,7 +96,7 @@ func TestArchivedUsersAreEncrypted(t *testing.T) {
 		if !slices.Equal(p.Users.Names(), []string{user}) || len(p.Warnings) > 0 {
 			t.Errorf("the plan has the users %v and the warnings %q, want only %s", p.Users.Names(), p.Warnings, user)
 		}
-		// An unkeyed fingerprint would confirm a guess of the contents.
+		// A plaintext fingerprint would let a reader confirm a guess of the users and grants.
 		fingerprint := fmt.Sprintf("%016x", users.Fingerprint())
 		for _, name := range w.archiveBackend.Names() {
 			w.archiveBackend.Change(name, func(raw []byte) []byte {

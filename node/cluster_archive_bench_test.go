@@ -18,11 +18,11 @@ var (
 	restoreNodes = flag.Int("restore-nodes", 1, "on how many nodes: each has a copy, up to three")
 )
 
-// BenchmarkRestore restores a bucket into a new cluster, with items of 1 KiB, a third of which compresses away.
+// BenchmarkRestore restores a bucket into a new cluster. Its 1 KiB values compress by a third.
 func BenchmarkRestore(b *testing.B) {
 	items, copies := *restoreItems, min(*restoreNodes, 3)
 	options := archiveAndStop(b, newArchive(b))
-	c := &cluster{testcluster.New(b, options), b} // all nodes were lost
+	c := &cluster{testcluster.New(b, options), b} // a new cluster, as after a total loss
 	b.ResetTimer()
 	before, began := processCPUTime(b), time.Now()
 	for n := range b.N {

@@ -23,8 +23,8 @@ import (
 	"github.com/starling-db/starling/test/memcluster"
 )
 
-// TestExistingLogObjectDropsNoChanges makes uploads find that the log object's name already exists.
-// Each write must be archived exactly once.
+// TestExistingLogObjectDropsNoChanges checks that each write is archived exactly once if an upload
+// finds its object name taken, either by its own earlier attempt or by other content.
 func TestExistingLogObjectDropsNoChanges(t *testing.T) {
 	for name, fault := range map[string]func(ctx context.Context, s *store.Store, name string, object io.Reader, size int64) error{
 		"lost response": func(ctx context.Context, s *store.Store, name string, object io.Reader, size int64) error {
@@ -86,7 +86,8 @@ func archivingNode(t *testing.T, s *store.Store, key archive.Key) *client.Client
 	return cl
 }
 
-// loggedKeys concatenates the keys in all intact log objects other than packs.
+// loggedKeys concatenates the item keys in all intact log objects. It skips packs, which repeat
+// earlier log objects.
 func loggedKeys(t *testing.T, place *memarchive.Backend, key archive.Key) string {
 	var keys strings.Builder
 	for _, path := range place.Names() {

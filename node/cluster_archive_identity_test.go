@@ -17,8 +17,8 @@ import (
 	"github.com/starling-db/starling/test/memarchive"
 )
 
-// TestArchiveProxyWithOtherArchive leaves a node with only one possible proxy, whose archive has the
-// same address and key but is a different one.
+// TestArchiveProxyWithOtherArchive checks that a node does not upload through a peer that uses a
+// different archive, even if the address and key match and no other peer is available.
 func TestArchiveProxyWithOtherArchive(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w, other := newProxyArchive(t), memarchive.New()
@@ -62,7 +62,8 @@ func (s *singleReplicaWorkload) awaitArchiveProblem(i int, text string) {
 	})
 }
 
-// TestArchiveProxyAfterRestart restarts a node that then cannot open any archive.
+// TestArchiveProxyAfterRestart checks which peers a node uploads through if it cannot open an
+// archive itself after a restart.
 func TestArchiveProxyAfterRestart(t *testing.T) {
 	long.Test(t)
 	restart := func(s *singleReplicaWorkload, address string) {

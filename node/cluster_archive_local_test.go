@@ -20,7 +20,8 @@ import (
 	"github.com/starling-db/starling/test/long"
 )
 
-// singleReplicaWorkload writes to a bucket with one replica, so that no other node can archive a node's share.
+// singleReplicaWorkload writes to a bucket with N=1, so an item reaches the archive only through
+// its sole owner's log.
 type singleReplicaWorkload struct {
 	*cluster
 	test      *testing.T
@@ -56,8 +57,8 @@ func (s *singleReplicaWorkload) restoreAfterLoss() {
 	after.Stop(0)
 }
 
-// TestArchiveProxyUnconfiguredNode restarts a node without an archive and key, and then crashes it
-// and the other nodes in turn while they upload for it.
+// TestArchiveProxyUnconfiguredNode checks that peers upload on behalf of a node that has no archive
+// or key configured, and that no write is lost as each node crashes in turn.
 func TestArchiveProxyUnconfiguredNode(t *testing.T) {
 	long.Test(t)
 	s := newSingleReplicaWorkload(t, 3, newArchive(t))
@@ -80,8 +81,8 @@ func TestArchiveProxyUnconfiguredNode(t *testing.T) {
 	s.restoreAfterLoss()
 }
 
-// TestArchiveWithFullDisk fills a node's disk while it takes writes. The node must still archive
-// the writes that it has acknowledged, or the frontier would stop for the whole cluster.
+// TestArchiveWithFullDisk fills a node's disk while it accepts writes. The node must still archive
+// its acknowledged writes, or the whole cluster's latest restorable time would stop advancing.
 func TestArchiveWithFullDisk(t *testing.T) {
 	long.Test(t)
 	const reserve = 64 << 20

@@ -13,8 +13,9 @@ import (
 	"github.com/starling-db/starling/test/long"
 )
 
-// TestSpoolOverflowSurvivesRestart crashes a node while it is discarding log segments. The next
-// process must mark the period and take a full backup.
+// TestSpoolOverflowSurvivesRestart crashes a node while it is discarding log segments because its
+// upload spool is full. After the restart, the node must mark that period as unrestorable and take
+// a full backup.
 func TestSpoolOverflowSurvivesRestart(t *testing.T) {
 	long.Test(t)
 	configure, dir := newArchive(t), ""

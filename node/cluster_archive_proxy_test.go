@@ -52,7 +52,8 @@ const (
 
 var uploadDelays = map[linkFault]time.Duration{linkSlow: slowUpload, linkVerySlow: maxRPO + 2*time.Second}
 
-// proxyWorld is a cluster of five nodes in memory, each with its own link to the archive.
+// proxyWorld is an in-memory cluster in which each node's link to the archive can fail separately.
+// A node whose link fails uploads through a peer, its proxy.
 type proxyWorld struct {
 	*testing.T
 	key            archive.Key
@@ -127,7 +128,7 @@ func (w *proxyWorld) fault(node string) linkFault {
 	return w.faults[node]
 }
 
-// link returns the archive as one node sees it.
+// link returns the archive store for one node, which applies that node's current linkFault.
 func (w *proxyWorld) link(node string) *store.Store {
 	direct := w.archiveBackend.Store()
 	pass := func(ctx context.Context) error {
@@ -231,8 +232,8 @@ func (w *proxyWorld) write(bucket, key, value string) {
 	w.writes = append(w.writes, proxyWrite{bucket, key, value, time.Now()})
 }
 
-// runWorkload writes to all buckets once a second, and returns the greatest age of the latest restorable
-// time, which it reads from the archive.
+// runWorkload writes to all buckets once a second. It returns the worst RPO that it observed: the
+// lag of the archive's latest restorable time.
 func (w *proxyWorld) runWorkload(seconds int) (rpo time.Duration) {
 	for range seconds {
 		time.Sleep(time.Until(time.Now().Truncate(time.Second).Add(1300 * time.Millisecond)))
@@ -323,8 +324,9 @@ func scanValues(ctx context.Context, cl *client.Client, bucket string) (map[stri
 	return values, nil
 }
 
-// TestArchiveProxyTotalLoss loses the whole cluster while some nodes cannot reach the archive. The
-// buckets are created during the outage, which includes the node that archives the metadata.
+// TestArchiveProxyTotalLoss checks that a cluster is restorable within the RPO if it is lost while
+// some nodes cannot reach the archive. The buckets are created during that outage, and the node
+// that uploads the cluster metadata is among those affected.
 func TestArchiveProxyTotalLoss(t *testing.T) {
 	for _, test := range []struct {
 		name    string
@@ -351,8 +353,9 @@ func TestArchiveProxyTotalLoss(t *testing.T) {
 	}
 }
 
-// TestArchiveProxyLateUploads delivers abandoned uploads after other attempts have succeeded. They
-// must not replace or add anything, even if the objects were retried after all routes had failed.
+// TestArchiveProxyLateUploads lets abandoned uploads complete after their retries have succeeded.
+// They must not change the archive, even if the direct upload and all proxies failed before the
+// retry.
 func TestArchiveProxyLateUploads(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := newProxyWorld(t)
@@ -366,7 +369,7 @@ func TestArchiveProxyLateUploads(t *testing.T) {
 		w.runWorkload(15)
 		w.workWithinRPO(15)
 		w.setFault(linkHangs, nodes[0])
-		w.runWorkload(6) // until a proxy has overtaken the last delayed upload
+		w.runWorkload(6) // until a proxy has uploaded the last delayed object
 		before := w.archiveBackend.Names()
 		w.deliverLate()
 		for _, name := range w.archiveBackend.Names() {
@@ -400,8 +403,8 @@ func TestArchiveProxyFailover(t *testing.T) {
 	})
 }
 
-// TestArchiveProxyBulkObjects checks that full backups and packs reach the archive through proxies,
-// with more data than one peer message holds.
+// TestArchiveProxyBulkObjects checks that full backups and packs (merged log objects) reach the
+// archive through proxies, even if they do not fit in one peer message.
 func TestArchiveProxyBulkObjects(t *testing.T) {
 	long.Test(t)
 	synctest.Test(t, func(t *testing.T) {
@@ -474,8 +477,8 @@ func TestArchiveProxyAddsNoLoad(t *testing.T) {
 	})
 }
 
-// TestArchiveProxySlowLink leaves one node with a link that works but is too slow for the RPO,
-// after all nodes have adapted to that latency.
+// TestArchiveProxySlowLink checks that a node switches to a proxy if its link works but is too slow
+// for the RPO. All links start out slow, so the node has already adapted to that latency.
 func TestArchiveProxySlowLink(t *testing.T) {
 	long.Test(t)
 	synctest.Test(t, func(t *testing.T) {
@@ -492,8 +495,9 @@ func TestArchiveProxySlowLink(t *testing.T) {
 	})
 }
 
-// TestArchiveSlowStoreGetsMetadata creates a bucket while new segments are due after every upload.
-// The backlog must neither keep the bucket from the archive nor keep an old problem reported.
+// TestArchiveSlowStoreGetsMetadata slows the archive so that log segments are always waiting for
+// upload. The backlog must not starve the upload of a new bucket's metadata, or keep a resolved
+// problem from being cleared.
 func TestArchiveSlowStoreGetsMetadata(t *testing.T) {
 	long.Test(t)
 	synctest.Test(t, func(t *testing.T) {

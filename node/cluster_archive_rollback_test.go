@@ -20,8 +20,9 @@ import (
 	"github.com/starling-db/starling/test/long"
 )
 
-// After a disk rollback, the log of the new process spans the time of the previous process but lacks
-// its writes. A restore and verify must both notice if the previous process's log is lost.
+// Each node process archives its own log. After a disk rollback, the new process's log covers the
+// previous process's time span but lacks its writes. If the previous log is lost, both restore
+// planning and Verify must report it.
 func TestLostLogBeforeADiskRollback(t *testing.T) {
 	long.Test(t)
 	configure := withLongRequestTimeout(newArchive(t))

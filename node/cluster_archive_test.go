@@ -78,8 +78,8 @@ func (c *cluster) waitArchived(at int) time.Time {
 	return now.Truncate(time.Second)
 }
 
-// eventuallyWithWrites is like Eventually, for conditions that depend on the archive. Idle nodes advance the
-// archive only once a minute, so it writes items that expire immediately while it waits.
+// eventuallyWithWrites is Eventually for conditions that depend on archive progress. Idle nodes
+// advance the restorable time only once a minute, so it keeps writing short-lived items.
 func (c *cluster) eventuallyWithWrites(what string, done func() bool) {
 	c.t.Helper()
 	var wrote time.Time

@@ -99,7 +99,8 @@ func TestSloppyBatchPutUsesFallback(t *testing.T) {
 	})
 }
 
-// A rejection promises that a write had no effect, so it must not follow a batch's failed attempt.
+// A write that missed its quorum but is stored on some replicas must report OUTCOME_UNKNOWN,
+// because a rejection guarantees that the write had no effect.
 func TestStrictBatchPutReportsUnknownOutcome(t *testing.T) {
 	forEachOwnerFault(t, 3, func(t *testing.T, c *cluster, _ ownerFault, keys []*pb.ItemKey) {
 		strict := &pb.WriteOptions{W: all, Mode: pb.QuorumMode_QUORUM_MODE_STRICT}

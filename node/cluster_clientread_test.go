@@ -52,8 +52,8 @@ func (c *cluster) wantLocalReadRejected(at int, req *pb.OwnRequest, what string,
 	}
 }
 
-// TestClientCoordinatedReads reads local replicas with requests that match the node's read plan and
-// with requests that do not.
+// TestClientCoordinatedReads checks that an owner serves its local replica to a client only if the
+// request matches its own view of the ring, the bucket and the consistency level.
 func TestClientCoordinatedReads(t *testing.T) {
 	c := newParallelCluster(t, testcluster.Options{ManualMoves: true, Configure: func(i int, cfg *config.Config) { waitForSlowReplicas(i, cfg); fewPartitions(i, cfg) }})
 	e := c.Node(0).Ring()
@@ -112,8 +112,9 @@ func checkMismatchedReadPlans(c *cluster, owners []int, req *pb.OwnRequest) {
 	c.Eventually("the owner knows the bucket's old R", func() bool { _, ok := c.localRead(at, req); return ok })
 }
 
-// checkLocalReadsDuringRebalance informs only one of two owners of a rebalance, so that a client that compared the two
-// would use an incomplete set of owners.
+// checkLocalReadsDuringRebalance checks that owners reject client-coordinated reads of a moving
+// partition, because the client would compare an incomplete set of owners. Only one of the two
+// owners is informed of the rebalance.
 func checkLocalReadsDuringRebalance(c *cluster, stable *ring.Epoch) {
 	c.t.Helper()
 	joint := c.leaveEpoch(4, 1)
@@ -145,8 +146,8 @@ func checkLocalReadsDuringRebalance(c *cluster, stable *ring.Epoch) {
 	c.wantLocalReadRejected(owners[0], old, "planned with owners of whom one has left", func(*pb.OwnRequest) {})
 }
 
-// TestClientCoordinatedReadAfterDiskRollback reads from a node that has detected a disk rollback
-// and may lack acknowledged writes.
+// TestClientCoordinatedReadAfterDiskRollback checks that a node rejects client-coordinated reads
+// after a disk rollback, because it may lack acknowledged writes.
 func TestClientCoordinatedReadAfterDiskRollback(t *testing.T) {
 	c := newParallelCluster(t, testcluster.Options{Nodes: 3, ManualMoves: true, Configure: fewPartitions})
 	k := key("own", "")

@@ -81,7 +81,7 @@ func TestClockSkew(t *testing.T) {
 				}
 			}
 			if test.again {
-				time.Sleep(time.Second) // it must not lead (timestamped) watermark rounds either
+				time.Sleep(time.Second) // a watermark round with its skewed clock must not start either
 				c.Crash(wrong)
 			}
 			c.SetClock(wrong, 0)

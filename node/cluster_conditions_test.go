@@ -223,8 +223,8 @@ func TestLinearizableBucketRejectsUnsupportedLevels(t *testing.T) {
 	}
 }
 
-// Once a value in a linearizable bucket is reported as expired, a node with a slower clock must not
-// return it, even in a read from a single owner.
+// In a linearizable bucket, a read that finds a value expired must store a tombstone, even with
+// N=1. Otherwise a node with a slower clock could return the value later.
 func TestExpiredWithOneReplica(t *testing.T) {
 	c := newParallelCluster(t, testcluster.Options{Nodes: 3})
 	cl, ctx := c.Client(longCallTimeout), t.Context()

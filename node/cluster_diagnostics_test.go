@@ -15,8 +15,8 @@ import (
 	"github.com/starling-db/starling/test/long"
 )
 
-// TestDiagnosticsDuringJoin adds a node whose streaming stalls, so that the rebalance commits while
-// the node lacks its data. It then lets the node finish.
+// TestDiagnosticsDuringJoin checks status, readiness, logs and metrics while a node joins. Its
+// streaming stalls at first, so the rebalance commits before the node has its data.
 func TestDiagnosticsDuringJoin(t *testing.T) {
 	long.Test(t)
 	const joiner, partitions = 3, 64
@@ -75,7 +75,8 @@ func TestDiagnosticsDuringJoin(t *testing.T) {
 		if lines := regexp.MustCompile(`level=INFO.*no longer owns`).FindAllString(c.Log(i), -1); len(lines) != 2 {
 			t.Errorf("%s logged %d lines about the deletion, want 2", c.Name(i), len(lines))
 		}
-		// The lag of a partition that the node has given up would grow forever and trigger an alert.
+		// The node must stop reporting the watermark age of partitions that it no longer owns. That
+		// age would grow forever and trigger an alert.
 		_, metrics := c.httpGet(i, "/metrics")
 		if got := strings.Count(metrics, "\nstarling_watermark_age_seconds{"); got != partitions*3/4 {
 			t.Errorf("%s reports the lag of %d partitions, but owns %d", c.Name(i), got, partitions*3/4)

@@ -14,9 +14,8 @@ import (
 	pb "github.com/starling-db/starling/proto/starling/v1"
 )
 
-// Tests of expiring values. Nodes in one process share a wall clock, but their hybrid clocks may
-// run slightly ahead. A value is therefore certain to exist until shortly before its expiration,
-// and certain to be gone afterward.
+// TestExpiry checks TTLs in a cluster. The nodes share a wall clock, but their hybrid logical
+// clocks may run slightly ahead of it, so a value can expire slightly early but never late.
 func TestExpiry(t *testing.T) {
 	c := newParallelCluster(t, testcluster.Options{Configure: waitForSlowReplicas})
 	for _, test := range []struct {
@@ -245,7 +244,7 @@ func pagesSkipExpiredItems(c *cluster) {
 	}
 }
 
-// A retry, through another node and with another time to live, changes nothing.
+// A retry keeps the original expiration time, even through another node and with a different TTL.
 func retryKeepsExpiry(c *cluster) {
 	id, err := causal.NewRequestID(time.Now().UnixMilli(), rand.Reader)
 	if err != nil {
@@ -335,9 +334,9 @@ func invalidTTLIsRejected(c *cluster) {
 	}
 }
 
-// A node whose clock is behind returns a value for that much longer: expiry depends on the clocks
-// of the reading node and of the node that timestamped the write. The skew here is well within the
-// maximum offset.
+// A node whose clock is behind may keep returning an expired value, but only for as long as its
+// skew. Expiry depends on the clocks of the reading node and of the node that timestamped the
+// write. The skew here is well within the maximum offset.
 func expiryUnderSkew(c *cluster) {
 	const behind, late = 2, 200 * time.Millisecond
 	k := key("expiry-skew", "")

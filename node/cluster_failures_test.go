@@ -56,8 +56,8 @@ func TestPartitionBetweenTwoNodes(t *testing.T) {
 	c.checkDisks(probes...)
 }
 
-// Every owner is alive but too slow to coordinate a write within the per-owner timeout. The
-// client's deadline is longer than that timeout.
+// A forwarded write succeeds even if every owner takes longer than the per-owner timeout to
+// coordinate it, provided that the client's deadline allows.
 func TestSlowOwnersAreWaitedFor(t *testing.T) {
 	long.Test(t)
 	c := newParallelCluster(t, testcluster.Options{})

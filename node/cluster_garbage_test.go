@@ -293,7 +293,7 @@ func largeValues(c *cluster) {
 	c.want(1, "", k, string(value[1:]))
 }
 
-// sealer seals contexts as the nodes do.
+// sealer returns a Sealer that encodes causal context tokens as this cluster's nodes do.
 func (c *cluster) sealer() causal.Sealer {
 	c.t.Helper()
 	st, err := c.Status(0)
@@ -461,7 +461,7 @@ func listServices(ctx context.Context, t testing.TB, conn *grpc.ClientConn) (ser
 	return services
 }
 
-// wrongCluster speaks to the peer port as a node of another cluster would.
+// wrongCluster checks that the peer port rejects a Hello from another cluster.
 func wrongCluster(ctx context.Context, c *cluster, peer *grpc.ClientConn) {
 	c.t.Helper()
 	id := c.ID(0)

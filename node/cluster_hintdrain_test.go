@@ -11,8 +11,8 @@ import (
 	pb "github.com/starling-db/starling/proto/starling/v1"
 )
 
-// TestReadyzSettled restarts a node that has missed writes while hinted handoff is slow. The node is
-// ready long before its hints have drained.
+// TestReadyzSettled checks that /readyz?settled fails while other nodes hold hints for a node,
+// although /readyz already succeeds. Hinted handoff is throttled to keep the hints pending.
 func TestReadyzSettled(t *testing.T) {
 	c := newParallelCluster(t, testcluster.Options{Nodes: 3, Configure: func(_ int, cfg *config.Config) { cfg.HintRate = 100 << 10 }})
 	if code, said := c.httpGet(1, "/readyz?settled"); code != http.StatusOK {

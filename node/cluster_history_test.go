@@ -15,8 +15,7 @@ type history struct {
 	replaced map[int][]int
 	// mustObserve holds the causally latest of the writes that were acknowledged or returned by a read.
 	mustObserve []int
-	// shown holds the writes that a read has returned. refused holds the rejected writes, which no
-	// read may return.
+	// The writes that some read has returned, and the rejected writes, which no read may return.
 	shown, refused map[int]bool
 }
 

@@ -13,7 +13,8 @@ import (
 	pb "github.com/starling-db/starling/proto/starling/v1"
 )
 
-// Set and Delete are as available as a get and a put at the levels of the request or the bucket.
+// Set and Delete read before they write. Both steps use the R and W of the request or bucket, so at
+// R=W=1 they succeed without a quorum.
 func TestSetAndDeleteWithoutQuorum(t *testing.T) {
 	for name, lose := range map[string]func(*testcluster.Cluster){
 		"crash":     func(c *testcluster.Cluster) { c.Crash(1); c.Crash(2) },

@@ -279,8 +279,8 @@ func TestStaleEpochHintsAreRejected(t *testing.T) {
 	}
 }
 
-// No low watermark advances during a rebalance. Afterward all members close a timestamp once, and
-// rounds resume with only the eligible coordinators of each partition.
+// No low watermark advances during a rebalance. The first watermark round afterward needs all
+// members; later rounds need only each partition's eligible coordinators.
 func TestWatermarkRoundsWaitForRebalance(t *testing.T) {
 	long.Test(t)
 	c := newParallelCluster(t, testcluster.Options{ManualMoves: true, Configure: frequentWatermarkRounds})

@@ -96,7 +96,7 @@ func TestKeyRotation(t *testing.T) {
 		c.Eventually(fmt.Sprintf("a context that a client has made is refused: %v", refuses), func() bool {
 			ctx, cancel := context.WithTimeout(t.Context(), callTimeout)
 			defer cancel()
-			probes++ // each has its own item, since an accepted one leaves a sibling
+			probes++ // use a new item each time, because an accepted probe leaves a sibling
 			probe := key(fmt.Sprint("probe", probes), "")
 			forged := c.sealer().Seal(causal.ItemKey{Bucket: bucket, Partition: probe.GetPartitionKey()}, seen)
 			_, err := c.KV(0).Delete(ctx, &pb.DeleteRequest{Key: probe, Context: forged})
@@ -105,8 +105,8 @@ func TestKeyRotation(t *testing.T) {
 	}
 	refusesForged(true)
 
-	// The nodes stop sharing keys one by one and then resume. Causal contexts from every node stay
-	// valid throughout.
+	// Restart the nodes one by one with TLS optional, which disables the shared keys, and then with
+	// TLS required. Causal contexts from every node must stay valid throughout.
 	held, err := put(0, nil)
 	must(t, err)
 	for _, mode := range []string{config.TLSAccept, config.TLSRequire} {

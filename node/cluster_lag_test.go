@@ -54,9 +54,9 @@ func (c *cluster) httpGet(i int, path string) (code int, body string) {
 	return resp.StatusCode, string(text)
 }
 
-// With one of five nodes stopped no round can finish, because it is an eligible coordinator of
-// every partition. All other nodes turn yellow and name it as the reason, whichever node leads the
-// rounds or is queried.
+// With one of five nodes stopped, no watermark round can finish, because that node is an eligible
+// coordinator of every partition. Every other node must report its repair lag as yellow and name
+// the stopped node as the reason, whichever node leads the rounds or is queried.
 func TestLagNamesTheStoppedNode(t *testing.T) {
 	long.Test(t)
 	c := newParallelCluster(t, testcluster.Options{Nodes: 5, Configure: func(_ int, cfg *config.Config) {
@@ -122,7 +122,7 @@ func (c *cluster) checkLagReasons(at, stopped int) {
 		return len(all.GetLags()) == int(nodes[c.Name(at)].GetPartitions()) &&
 			!slices.ContainsFunc(all.GetLags(), func(p *pb.PartitionLag) bool { return !strings.Contains(p.GetReason(), c.Name(stopped)) })
 	})
-	// A round may be in flight.
+	// Poll, because a watermark round may be in flight.
 	c.Eventually("by itself it knows the reason of those that it leads", func() bool {
 		leads := 0
 		own, nodes := c.status(at, &pb.StatusRequest{Partitions: true, Local: true})

@@ -65,7 +65,8 @@ func TestLinearizableBucketLimits(t *testing.T) {
 		wantReason(t, "a change with most disks full, by "+c.Name(i), err, pb.Reason_REASON_DISK_FULL)
 		c.wantLatest(i, "line", "k", "2")
 	}
-	// The last coordinator holds a prepared ballot, so it skips the prepare phase.
+	// n3 coordinated the last write and holds a prepared ballot. It skips the prepare phase and
+	// accepts the value locally, so the outcome is unknown.
 	_, err = c.tryChange(2, linearizablePut("line", "k", "accepted by n3"))
 	wantReason(t, "a change that one owner has accepted", err, pb.Reason_REASON_OUTCOME_UNKNOWN)
 }

@@ -53,7 +53,7 @@ func TestRejectedWriteIsNotWatchedOrRestored(t *testing.T) {
 	c.changeItem(0, linearizablePut("b", "late", "first"))
 	late := conditionalPut("b", "late", "rejected", "first")
 	item := causal.ItemKey{Bucket: c.bucket(0, "b").GetId(), Partition: []byte("late")}
-	live.stop() // it would complete the proposal
+	live.stop() // a running watch would complete the proposal
 	c.Isolate(0)
 	now, err := c.Node(0).NextHLC()
 	must(t, err)
@@ -89,7 +89,8 @@ func TestWatchReplaysLinearizableHistory(t *testing.T) {
 	c.waitArchived(0)
 	c.createLinearizableBucket("b")
 	start := nextSecond()
-	// A write that is decided in a later second than it was proposed in has no commit record.
+	// Repeat until a write is proposed and decided within the same second. Otherwise the archive
+	// has no commit record for it.
 	var value string
 	for i, sameSecond := 0, false; !sameSecond; i++ {
 		value = numbered("v", i)

@@ -93,7 +93,7 @@ func TestMemoryLimitCoversAllLargeRequests(t *testing.T) {
 		}
 		cancel()
 	}
-	c.Node(0).ExhaustMemoryQuota(t)() // no request has leaked its quota
+	c.Node(0).ExhaustMemoryQuota(t)() // fails if a request leaked its quota
 }
 
 // Requests that do not declare their size are queued before they are received, and the queue is

@@ -77,7 +77,7 @@ func TestLargeRequestsWaitForMemoryQuota(t *testing.T) {
 			}
 			cancel()
 		}
-		c.Node(i).ExhaustMemoryQuota(t)() // no request has leaked its quota
+		c.Node(i).ExhaustMemoryQuota(t)() // fails if a request leaked its quota
 	}
 }
 

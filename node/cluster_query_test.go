@@ -40,7 +40,7 @@ func TestQueries(t *testing.T) {
 	c.crashAndWaitDead(2)
 	check("one node down")
 	for partition := range oracle {
-		for n := range 20 { // siblings and deletes that the lost node has not seen
+		for n := range 20 { // puts and deletes that the down node misses
 			k := key(partition, fmt.Sprintf("new-%02d", n))
 			c.put(0, &pb.PutRequest{Key: k, Value: []byte(k.GetSortKey())})
 			if n%2 == 0 {

@@ -111,8 +111,8 @@ func TestRoundsAdvanceLowWatermarks(t *testing.T) {
 	c.Eventually("floors rise again", func() bool { return c.metricSum("round_partitions_total") >= raised+roundPartitions })
 }
 
-// Until a node learned the current ring, it accepted writes under the previous one, whose other
-// replicas a round may not contact. It therefore closes no timestamp before that point.
+// A node refuses to close a timestamp from before it learned the current ring. Until then it
+// accepted writes under the previous ring, whose replicas a watermark round may not contact.
 func TestClosedTimestampCoversCurrentRing(t *testing.T) {
 	long.Test(t)
 	c := newParallelCluster(t, testcluster.Options{ManualMoves: true, Configure: func(i int, cfg *config.Config) {
@@ -207,8 +207,8 @@ func TestStaleCopyIsRebuilt(t *testing.T) {
 	}
 }
 
-// A node holds an old hint for an unknown bucket. It cannot tell which partitions are affected, so
-// it closes a timestamp for none of them, but keeps running.
+// A node with an old hint for an unknown bucket cannot tell which partitions the hint affects. It
+// must block watermark rounds for all partitions, but keep serving requests.
 func TestHintOfAnUnknownBucket(t *testing.T) {
 	long.Test(t)
 	c := newParallelCluster(t, testcluster.Options{Nodes: 3, Configure: frequentWatermarkRounds})
@@ -271,8 +271,8 @@ func (c *cluster) bulkBytes() float64 {
 	return c.metricSum(`peer_sent_bytes_total{stream="bulk"}`) + c.metricSum(`peer_received_bytes_total{stream="bulk"}`)
 }
 
-// One node's disk is rolled back during a full restart. No watermark reveals this yet, but the
-// other nodes remember how far its clock had advanced.
+// A node detects a disk rollback that happened while the whole cluster was down. No watermark
+// reveals the rollback, but the peers have persisted how far the node's clock had advanced.
 func TestDiskRollbackAfterFullOutage(t *testing.T) {
 	long.Test(t)
 	c := newParallelCluster(t, testcluster.Options{Configure: func(_ int, cfg *config.Config) { cfg.RepairInterval = 0 }})

@@ -73,7 +73,8 @@ func TestRestoreWithS3Faults(t *testing.T) {
 	}
 }
 
-// TestS3OutageIsReported fails if log uploads use the store's full retry budget.
+// TestS3OutageIsReported checks that a node reports an S3 outage promptly, without waiting for a
+// log upload to use up the store's full retry budget.
 func TestS3OutageIsReported(t *testing.T) {
 	long.Test(t)
 	server, configure := newFaultyArchive(t)

@@ -175,7 +175,7 @@ func TestCorruptionWhileOwnerIsDown(t *testing.T) {
 	c.startAndWaitReady(away)
 	c.Eventually("it is mended", func() bool { return c.scrubMetric(hurt, "mended_total") == 1 && c.scrubMetric(hurt, "waiting") == 0 })
 	c.want(hurt, "default", k, "first", "second")
-	// A hint may be in flight.
+	// Poll, because a hint may still be in flight.
 	c.Eventually("nobody differs", func() bool { return c.countDifferences(owners) == 0 })
 }
 

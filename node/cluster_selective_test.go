@@ -20,8 +20,9 @@ import (
 	"github.com/starling-db/starling/test/memarchive"
 )
 
-// TestNodesIndexWhatTheyArchive reads a bucket with 1 % of the data from an archive that nodes
-// wrote. Half of the data is in full backups, and half is in the log.
+// TestNodesIndexWhatTheyArchive checks that nodes index their archive objects: reading a bucket
+// with 1% of the data must fetch at most 10% of the archive. Half of the data is in full backups,
+// and half is in the log.
 func TestNodesIndexWhatTheyArchive(t *testing.T) {
 	long.Test(t)
 	configure, settings := newArchive(t), new(config.Config)

@@ -26,7 +26,7 @@ type session struct {
 	grpc.BidiStreamingClient[pb.SessionRequests, pb.SessionReplies]
 	t       testing.TB
 	cancel  context.CancelFunc
-	waiting []*pb.SessionReply // received but not yet returned by next
+	waiting []*pb.SessionReply // received but not yet consumed by the test
 }
 
 func (c *cluster) session(at int) *session {

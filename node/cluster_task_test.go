@@ -225,7 +225,7 @@ func TestRepairIsATask(t *testing.T) {
 func TestStopEndsTasks(t *testing.T) {
 	long.Test(t)
 	c := newParallelCluster(t, testcluster.Options{Nodes: 3, Configure: func(_ int, cfg *config.Config) {
-		// The long drain timeout cannot cut a wait short and hide it.
+		// Use a long drain timeout, because a short one would mask a blocked shutdown.
 		cfg.RepairInterval, cfg.DrainTimeout = 0, 2*time.Minute
 	}})
 	for from := range 3 {

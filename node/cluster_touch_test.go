@@ -28,7 +28,8 @@ func (c *cluster) touch(at int, req *pb.TouchRequest) *pb.PutResponse {
 	return resp
 }
 
-// The isolated node touches after the others have deleted, set or touched, so its timestamps win.
+// A touch must not undo a concurrent delete or set, and the later of two touches wins. The isolated
+// node touches each item last, so its writes have the highest timestamps.
 func TestTouchAcrossAPartition(t *testing.T) {
 	c := newParallelCluster(t, testcluster.Options{Nodes: 3})
 	buckets := map[string]pb.ConflictPolicy{

@@ -49,7 +49,7 @@ func TestTraces(t *testing.T) {
 	for i, call := range []struct {
 		name string
 		make func(trace string)
-		want []string // spans
+		want []string // expected span names
 	}{
 		{"put", alone(owners[0]), []string{"put default", "coordinate", "write " + c.Name(owners[0])}},
 		{"put that is forwarded", alone(others[0]), []string{"put default", "coordinate", "write " + c.Name(owners[0])}},

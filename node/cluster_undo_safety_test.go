@@ -22,8 +22,9 @@ import (
 	"github.com/starling-db/starling/test/memcluster"
 )
 
-// TestUndoSeesRecentWritesInTheLog checks that a last-write-wins revert spares a write that was
-// acknowledged just before the undo started, although the undo's read misses it.
+// TestUndoSeesRecentWritesInTheLog checks that an undo in a last-write-wins bucket keeps a write
+// that was acknowledged just before the undo started. The test makes the undo's read stale, so only
+// the archived log reveals the write.
 func TestUndoSeesRecentWritesInTheLog(t *testing.T) {
 	c := newUndoCluster(t, pb.ConflictPolicy_CONFLICT_POLICY_LWW)
 	r := client.UndoRequest{From: nextSecond()}
@@ -37,8 +38,8 @@ func TestUndoSeesRecentWritesInTheLog(t *testing.T) {
 	wantEqual(t, "contents", c.sortedContents(), map[string][]string{"k": {"good"}})
 }
 
-// TestInterruptedUndoKeepsALiveSibling checks that a value that survived the window also survives
-// a revert that fails after its first write.
+// TestInterruptedUndoKeepsALiveSibling checks that a sibling that was not overwritten in the undo
+// window is not lost if the revert fails after its first write.
 func TestInterruptedUndoKeepsALiveSibling(t *testing.T) {
 	c := newUndoCluster(t, pb.ConflictPolicy_CONFLICT_POLICY_SIBLINGS)
 	c.set("k", "lost")
@@ -62,8 +63,8 @@ func TestInterruptedUndoKeepsALiveSibling(t *testing.T) {
 	wantEqual(t, "contents after the second run", c.sortedContents(), map[string][]string{"k": {"kept", "lost"}})
 }
 
-// TestUndoRefusesInexactTimes fills the spool, so that one log segment spans many seconds and lacks
-// the values that an item had in between.
+// TestUndoRefusesInexactTimes checks that an undo rejects windows that overlap a spool overflow.
+// The overflow leaves one log segment that spans many seconds and lacks intermediate values.
 func TestUndoRefusesInexactTimes(t *testing.T) {
 	configure, dir := newArchive(t), ""
 	synctest.Test(t, func(t *testing.T) {
@@ -74,7 +75,7 @@ func TestUndoRefusesInexactTimes(t *testing.T) {
 		db, err := client.Open(t.Context(), c.Addrs(), client.DialWith(c.Dial))
 		must(t, err)
 		defer func() { must(t, db.Close()) }()
-		// set returns a time that is well after the write.
+		// set writes a value and returns a time well after the write.
 		set := func(k string, value []byte) time.Time {
 			_, err := db.Set(t.Context(), "default", client.NewKey(k, ""), value)
 			must(t, err)
@@ -163,7 +164,7 @@ func testConcurrentUndos(t *testing.T, nodes int) {
 		t.Errorf("%d nodes started the tasks %v", nodes, ids)
 	}
 	c.Eventually("an undo writes", func() bool { return writes.Load() > 0 })
-	nextSecond() // the other tasks can reach their writes
+	nextSecond() // give the other tasks time to reach their writes
 	resume()
 	for _, id := range ids {
 		done, err := c.db.WaitTask(t.Context(), id, nil)

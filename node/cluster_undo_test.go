@@ -75,7 +75,7 @@ func (c *undoCluster) versions(k string) []*pb.Version {
 	return c.get(1, &pb.GetRequest{Bucket: "b", Key: key(k, "")}).GetVersions()
 }
 
-// start starts an undo on a node.
+// start starts an undo on a node and returns its task ID.
 func (c *undoCluster) start(at int, r client.UndoRequest) (string, error) {
 	resp, err := c.Admin(at).StartUndo(c.t.Context(), &pb.StartUndoRequest{
 		Bucket: "b", FromMs: r.From.UnixMilli(), ToMs: r.To.UnixMilli(), Prefix: r.Prefix, Fence: r.Fence, Apply: r.Apply,
@@ -217,7 +217,7 @@ func testUndoMatchesOracle(t *testing.T, policy pb.ConflictPolicy) {
 		others := slices.DeleteFunc(slices.Clone(got[k]), func(v string) bool { return v == "good" })
 		lost := len(others) == len(got[k])
 		if policy == pb.ConflictPolicy_CONFLICT_POLICY_LWW && slices.Equal(got[k], before[k]) && !strings.Contains(report[k], "skipped") {
-			lost = false // the documented race
+			lost = false // allowed: under LWW, a revert may overwrite a concurrent write
 		}
 		if lost || slices.ContainsFunc(others, func(v string) bool { return v[0] == 'b' }) {
 			t.Errorf("%s has %q after a concurrent write (%s)", k, got[k], report[k])
@@ -285,7 +285,8 @@ func TestUndoRacesWithAWrite(t *testing.T) {
 	}
 }
 
-// TestUndoResumes interrupts an undo between two siblings, by cancellation and by a crash.
+// TestUndoResumes checks that rerunning an undo completes it after a cancellation or a crash, even
+// if only one of an item's two siblings had been restored.
 func TestUndoResumes(t *testing.T) {
 	c := newUndoCluster(t, pb.ConflictPolicy_CONFLICT_POLICY_SIBLINGS)
 	for i := range 100 {
@@ -358,7 +359,7 @@ func TestUndoReportsFailures(t *testing.T) {
 	wantEqual(t, "second run", c.undo(1, r), map[string]string{"fine": "created already-reverted", "stuck": "created reverted"})
 }
 
-// TestUndoKeepsExpiration checks that values expire when they would have without the window.
+// TestUndoKeepsExpiration checks that reverted values keep their original expiration times.
 func TestUndoKeepsExpiration(t *testing.T) {
 	for _, policy := range undoPolicies {
 		t.Run(policy.String(), func(t *testing.T) {
@@ -431,14 +432,14 @@ func TestUndoRespectsFences(t *testing.T) {
 			t.Errorf("a write of %s with a stale token returned %v", k, err)
 		}
 	}
-	c.set("plain", "new", client.WithFence(1)) // it did not get the operator's token
+	c.set("plain", "new", client.WithFence(1)) // succeeds: the undo set no fencing token here
 	if !strings.Contains(c.Log(0), `event=StartUndo target="b from `) {
 		t.Error("the audit log does not mention the undo")
 	}
 }
 
-// TestUndoSeesPurgedDeletes checks that an item that a client deleted after the window stays
-// deleted, although no replica remembers the delete.
+// TestUndoSeesPurgedDeletes checks that an item deleted after the undo window stays deleted, even
+// if its tombstone has been purged from all replicas.
 func TestUndoSeesPurgedDeletes(t *testing.T) {
 	c := newUndoCluster(t, pb.ConflictPolicy_CONFLICT_POLICY_SIBLINGS, frequentWatermarkRounds)
 	c.set("closed", "old")

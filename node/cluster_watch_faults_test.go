@@ -34,8 +34,8 @@ func endOf(stream pb.KV_WatchClient) error {
 	}
 }
 
-// A node that a network partition keeps from seeing writes ends its watches and refuses new ones,
-// so that clients use a node that sees all writes.
+// If a network partition hides writes from a node, the node ends its watches and rejects new ones,
+// so that clients switch to a node that sees all writes.
 func TestWatchOnAPartitionedNode(t *testing.T) {
 	for name, partition := range map[string]func(*cluster){
 		"minority":        func(c *cluster) { c.Isolate(2) },
@@ -108,7 +108,8 @@ func TestWatchWhenAMemberRestartsBehindABrokenLink(t *testing.T) {
 	wantReason(t, "the watch", <-ended, pb.Reason_REASON_NOT_READY)
 }
 
-// A checkpoint of a dropped bucket is rejected by its successor, whose own checkpoints work.
+// After a bucket is dropped and recreated, a watch can resume from a checkpoint of the new bucket
+// but not from one of the old bucket.
 func TestWatchOfARecreatedBucket(t *testing.T) {
 	c := newParallelCluster(t, testcluster.Options{Nodes: 1, Configure: withLongRequestTimeout(newArchive(t))})
 	c.setArchiving(true)
@@ -118,7 +119,7 @@ func TestWatchOfARecreatedBucket(t *testing.T) {
 	c.createBucket(&pb.Bucket{Name: "b"})
 	c.put(0, &pb.PutRequest{Bucket: "b", Key: key("old", ""), Value: []byte("v")})
 	early := c.watch(from, "b", client.WatchOptions{From: beforeAll})
-	must(t, early.failed()) // the name had no earlier bucket
+	must(t, early.failed()) // allowed, because no earlier bucket had this name
 	running := c.watch(from, "b", client.WatchOptions{})
 	checkpoint := running.checkpoints()[0]
 

@@ -25,7 +25,7 @@ type watchRecorder struct {
 
 	mu              sync.Mutex
 	last            map[string]client.Event // latest event by partition key
-	seen            map[string]bool         // all values
+	seen            map[string]bool         // every value delivered so far
 	checkpointTimes []time.Time
 	err             error
 }
@@ -117,7 +117,7 @@ func TestWatchMissesNothing(t *testing.T) {
 
 	type write struct {
 		key, value string
-		at         time.Time // when it began
+		at         time.Time // when the write began
 	}
 	var mu sync.Mutex
 	var acknowledged []write

@@ -47,8 +47,8 @@ func TestWatermarksDuringPartitionSplit(t *testing.T) {
 	want(false)
 }
 
-// A rebuild that is in flight during a split must not credit its progress on one partition to the
-// partition that inherits the number.
+// A split renumbers the partitions. The rebuild progress recorded for partition 5 before the split
+// must not count for the new partition 5.
 func TestRebuildDuringPartitionSplit(t *testing.T) {
 	long.Test(t)
 	c := newCluster(t, testcluster.Options{Nodes: 3, ManualMoves: true, Configure: fewPartitions})

@@ -150,7 +150,7 @@ func TestNoWipeWithPendingHints(t *testing.T) {
 				c.startAndCheckNotWiped(3, "it keeps hints for n5")
 			}
 			c.Start(4)
-			// The process that handed off the hints may leave the wipe to the next.
+			// After handing off its hints, the node may need one more restart to wipe its data.
 			if !c.waitDeparted(3) {
 				c.Start(3)
 				if !c.waitDeparted(3) {

@@ -13,8 +13,8 @@ import (
 	"github.com/starling-db/starling/test/memcluster"
 )
 
-// TestDrillMetrics records drills, including through other nodes, and checks that the metrics
-// compare them with the buckets' recovery objectives.
+// TestDrillMetrics records the results of restore and failover drills, also through other nodes,
+// and checks the metrics for drill age, failed drills, and missed RPOs and RTOs.
 func TestDrillMetrics(t *testing.T) {
 	configure, dir := newArchive(t), ""
 	synctest.Test(t, func(t *testing.T) {
@@ -53,7 +53,7 @@ func TestDrillMetrics(t *testing.T) {
 		}
 		record("default", time.Minute, "too slow")
 		want("after a restore of another bucket", 12*time.Minute, 1, 0, 1)
-		const failovers = 30 // more than a node remembers
+		const failovers = 30 // more than the number of recent drills that a node keeps
 		for range failovers {
 			must(t, cl.RecordDrill(t.Context(), client.Drill{Began: time.Now(), Failover: &client.FailoverDrill{Node: "n2"}}))
 			time.Sleep(time.Minute)

@@ -167,7 +167,8 @@ func (n *Node) ProgressAtStart() *pb.MoveProgress {
 	return n.rangeStreamer.ProgressForEpochs(0, 0)
 }
 
-// ExhaustMemoryQuota reserves the entire memory quota for large requests until giveBack is called.
+// ExhaustMemoryQuota reserves the entire memory quota for large requests, and returns a function
+// that releases it.
 func (n *Node) ExhaustMemoryQuota(t interface{ Fatal(...any) }) (giveBack func()) {
 	var s inflight.Reservation
 	ctx, cancel := context.WithTimeout(context.Background(), time.Minute)

@@ -53,8 +53,8 @@ func (l *lockedBuffer) String() string {
 type loginNode struct {
 	*secureNode
 	log lockedBuffer
-	// Certificate directories. Both contain the CA certificate; admin also contains the certificate
-	// and key of the admin user.
+	// Certificate directories. Both contain the CA certificate; the first also contains the admin
+	// user's certificate and key.
 	admin, caOnlyDir string
 }
 
@@ -347,8 +347,9 @@ func TestSecretsAreNotDisclosed(t *testing.T) {
 	}
 }
 
-// TestTokenCreationPermissions checks that a node that does not enforce permissions still issues
-// passwords and tokens only to authenticated callers, because they stay valid once it does.
+// TestTokenCreationPermissions checks that setting passwords and creating tokens require
+// authentication even while permissions are not enforced, because those credentials stay valid
+// after enforcement is enabled.
 func TestTokenCreationPermissions(t *testing.T) {
 	for name, change := range map[string]func(*config.Config){
 		"--client-tls accept": func(c *config.Config) { c.ClientTLS = config.TLSAccept },

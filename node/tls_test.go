@@ -37,7 +37,6 @@ func startWithPublicClients(t *testing.T, change func(*config.Config)) *Node {
 	}}, change)
 }
 
-// startOne starts a cluster of one node.
 func startOne(t testing.TB, o Options, change func(*config.Config)) *Node {
 	t.Helper()
 	c := config.Default()

@@ -11,8 +11,9 @@ import (
 	pb "github.com/starling-db/starling/proto/starling/v1"
 )
 
-// TestTransactionPermissions gives a user every combination of permissions, each on its own prefix.
-// The action under test follows one that is allowed.
+// TestTransactionPermissions checks the permissions that each transaction action requires. One user
+// holds every combination of permissions, each on its own key prefix. The action under test comes
+// second, to show that the node checks more than the first action.
 func TestTransactionPermissions(t *testing.T) {
 	t.Parallel()
 	const read, write, remove, all = 1, 2, 4, 7

@@ -29,8 +29,8 @@ import (
 	pb "github.com/starling-db/starling/proto/starling/v1"
 )
 
-// TestUnauthorizedClients calls a node as unauthorized clients. Each subtest is named after a vulnerability
-// that has affected other systems.
+// TestUnauthorizedClients calls a node as unauthorized clients. Each subtest covers a kind of
+// vulnerability that has affected other systems.
 func TestUnauthorizedClients(t *testing.T) {
 	g := startSecureNode(t, keepDefaultConfig)
 	for name, test := range map[string]func(*testing.T, *secureNode){

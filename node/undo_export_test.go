@@ -29,8 +29,8 @@ func (h hookedItems) Replace(
 	return h.ItemStore.Replace(ctx, b, key, read, w, fence)
 }
 
-// RepeatUndoReads makes later undos get the result of their first read of an item from every read,
-// as if the replicas that have the newer writes were unreachable.
+// RepeatUndoReads caches the first undo read of each item and returns it for all later undo reads,
+// as if the replicas with newer writes were unreachable.
 func (n *Node) RepeatUndoReads() {
 	n.undoKV.ItemStore = &staleItems{ItemStore: n.kv}
 }

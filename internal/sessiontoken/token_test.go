@@ -35,8 +35,9 @@ func tokenWith(first, last int, onMajority bool) *Token {
 	return token
 }
 
-// TestAcceptsMatchesMerge checks that a token accepts a state exactly if merging the state that the
-// session has read would change no version. Request IDs repeat, as they do in retries.
+// TestAcceptsMatchesMerge uses causal.Merge as an oracle: a token must accept a state if and only
+// if merging the session's last read into that state leaves it unchanged. Some writes reuse a
+// request ID, as retries do.
 func TestAcceptsMatchesMerge(t *testing.T) {
 	rng := rand.New(rand.NewPCG(1, 1))
 	for run := range 400 {

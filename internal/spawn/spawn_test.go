@@ -18,7 +18,8 @@ import (
 	"go.uber.org/goleak"
 )
 
-// parentEnv makes this test binary a process that starts another one and then waits to be killed.
+// parentEnv names the environment variable that makes this test binary start a child process and
+// wait to be killed, instead of running tests.
 const parentEnv = "SPAWN_TEST_PARENT"
 
 func TestMain(m *testing.M) {

@@ -30,7 +30,6 @@ func start(t *testing.T, r *Registry, run func(context.Context, *Progress) error
 	return got
 }
 
-// waitUntilFinished waits for the end of a task.
 func waitUntilFinished(t *testing.T, r *Registry, id string) Task {
 	t.Helper()
 	for known := uint64(0); ; {

@@ -15,10 +15,11 @@ func berlin(t testing.TB) *time.Location {
 	return loc
 }
 
-// spellings all denote 2026-05-04T12:03:06Z in Berlin, plus the fraction that is the map key.
+// spellings lists 2026-05-04T12:03:06Z as various tools print it, keyed by the fraction of a second
+// that the text adds. Texts without a zone are in Berlin time.
 var spellings = map[time.Duration][]string{
 	0: {
-		"Mon May  4 14:03:06 CEST 2026",    // date
+		"Mon May  4 14:03:06 CEST 2026",    // date(1)
 		"Mon May  4 02:03:06 PM CEST 2026", // date, en_US
 		"Mon 04 May 2026 12:03:06 PM UTC",  // date, en_US with older glibc
 		"Mon  4 May 14:03:06 CEST 2026",    // date, en_GB

@@ -76,8 +76,8 @@ func TestDifferingSubranges(t *testing.T) {
 	}
 }
 
-// Data that the reader already has is not read again, whether the reader is an existing owner or is
-// reading its second source. Unverified hashes are ignored.
+// The streamer skips subranges whose Merkle hashes match its own, both as an existing owner and
+// when it reads a second source. If either side's hashes are unverified, it reads the whole range.
 func TestMatchingSubrangesAreSkipped(t *testing.T) {
 	items := func(asked []*pb.PullRange) (pages int) {
 		for _, ask := range asked {

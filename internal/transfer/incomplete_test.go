@@ -8,8 +8,8 @@ import (
 	"github.com/starling-db/starling/storage"
 )
 
-// A node is incomplete for exactly the partitions that it owns in the current layout but has not
-// yet streamed.
+// MayBeIncomplete is true for exactly the partitions that the node owns in the current layout but
+// has not yet streamed.
 func TestIncomplete(t *testing.T) {
 	_, joint, committed, members := jointEpoch(t)
 	again, err := committed.Begin(planNextLayout(t, committed, members))

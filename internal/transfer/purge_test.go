@@ -68,8 +68,8 @@ func TestPurgeDuringStreaming(t *testing.T) {
 	})
 }
 
-// The source that reported the GC threshold is lost before any other source at that threshold is
-// read. The range still completes, and purged items do not reappear.
+// The only source that had purged tombstones is lost after the new owner adopted its GC threshold.
+// The range still completes, and purged items do not reappear.
 func TestPurgingSourceLost(t *testing.T) {
 	for left := range 2 {
 		runWithRig(t, func(t *testing.T, r *rig) {
@@ -89,8 +89,8 @@ func TestPurgingSourceLost(t *testing.T) {
 	}
 }
 
-// Items from sources below the GC threshold are discarded, so a source that has reached the
-// threshold must also be read.
+// The streamer discards items from sources whose low watermark is below the GC threshold, so it
+// must also read a source that has reached the threshold.
 func TestRequiresSourceAtGCThreshold(t *testing.T) {
 	runWithRig(t, func(t *testing.T, r *rig) {
 		r.fill()

@@ -221,7 +221,7 @@ func (r *rig) setWatermarks(on *storage.Store, floor, level causal.HLC) {
 	}
 }
 
-// newStreamer returns a new Streamer for the rig's store.
+// newStreamer returns a Streamer for the new owner's store.
 func (r *rig) newStreamer() *Streamer {
 	r.o.Store = r.store
 	p := New(r.o)
@@ -229,7 +229,7 @@ func (r *rig) newStreamer() *Streamer {
 	return p
 }
 
-// streamWithTimeout streams the rig's task with timeout d and returns the Streamer that it used.
+// streamWithTimeout runs streamTask with timeout d and returns the Streamer that it used.
 func (r *rig) streamWithTimeout(epoch uint64, d time.Duration) (*Streamer, error) {
 	r.t.Helper()
 	p := r.newStreamer()
@@ -250,8 +250,8 @@ func (r *rig) streamToEnd() *Streamer {
 	return p
 }
 
-// requireStuck asserts that streaming times out without completing the range. If why is not nil,
-// the last streaming error must contain it.
+// requireStuck asserts that streaming times out without completing the range. If an error is given,
+// the last streaming error must contain its text.
 func (r *rig) requireStuck(why error) {
 	r.t.Helper()
 	p, err := r.streamWithTimeout(6, 8*time.Second)

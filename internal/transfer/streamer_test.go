@@ -496,8 +496,9 @@ func TestLostReplicas(t *testing.T) {
 	}
 }
 
-// Ranges that become ready during a finalization are finalized as one batch. A failing range delays
-// the others only until each has been retried alone.
+// Ranges that finish streaming while others are being finalized (watermarks advanced, marked
+// complete) form the next batch. If a batch fails, its ranges are retried one by one, so a failing
+// range does not block the rest.
 func TestBatchedFinalization(t *testing.T) {
 	const ranges = 64
 	t.Run("all can be", func(t *testing.T) { testBatchedFinalization(t, ranges, ranges, 3) })

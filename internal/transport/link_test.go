@@ -31,7 +31,7 @@ func TestBackoffDelay(t *testing.T) {
 	}
 }
 
-// bareStream is a stream without a connection.
+// bareStream returns a stream without a connection, so submitted calls stay queued.
 func bareStream(t *testing.T, change func(*Limits)) *stream {
 	o := options(nil, testIdentity(1))
 	change(&o.Limits)

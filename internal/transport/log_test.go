@@ -10,14 +10,14 @@ import (
 	pb "github.com/starling-db/starling/proto/starling/v1"
 )
 
-// Each side receives the other's record of its log before any request, and the other's log position
-// with every frame.
+// During the handshake, each node learns which write-ahead log position its peer has recorded for
+// it. After that, every frame carries the sender's current position.
 func TestLogPositionsAreReported(t *testing.T) {
 	vote := func(kind pb.VoteKind) *pb.PeerRequest {
 		return &pb.PeerRequest{Body: &pb.PeerRequest_Vote{Vote: &pb.VoteItem{Kind: kind}}}
 	}
 	for _, logged := range []*pb.PeerRequest{write(1), vote(pb.VoteKind_VOTE_KIND_PREPARE), vote(pb.VoteKind_VOTE_KIND_ACCEPT)} {
-		// Fake time tolerates a slow machine.
+		// Use fake time so that a slow machine cannot cause timeouts.
 		synctest.Test(t, func(t *testing.T) { testLogPositionsAreReported(t, logged) })
 	}
 }
@@ -51,7 +51,7 @@ func testLogPositionsAreReported(t *testing.T, logged *pb.PeerRequest) {
 				two.Store(201) // the server syncs the write before it replies
 				one.Store(101) // meanwhile the caller syncs its own copy
 			}
-			if r.Message.GetVote() != nil { // takes precedence over echo's reply below
+			if r.Message.GetVote() != nil { // the first reply wins, so the default reply below is ignored
 				r.Reply(&pb.PeerReply{Body: &pb.PeerReply_Vote{Vote: &pb.VoteItemReply{}}})
 			}
 		}

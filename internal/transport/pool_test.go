@@ -140,7 +140,7 @@ func TestStoppedPeer(t *testing.T) {
 		if st := p.Stats(false); st.Queued+st.InFlight != 0 || st.Bytes != 0 || st.Overloads != uint64(overloads) {
 			t.Errorf("expired calls hold their places: %+v", st)
 		}
-		time.Sleep(20 * time.Second) // keepalive
+		time.Sleep(20 * time.Second) // long enough for the keepalive to time out
 		if p.Stats(false).Streams != 0 {
 			t.Error("keepalive did not break the connection")
 		}
@@ -162,7 +162,7 @@ func TestReconnectBacksOff(t *testing.T) {
 		s.stop()
 		synctest.Wait()
 		before := n.dialCount()
-		for range 1000 { // 10 s
+		for range 1000 { // 10 s in total
 			if _, err := p.Call(t.Context(), peerTwo, ping()); err == nil {
 				t.Fatal("a dead peer answered")
 			}

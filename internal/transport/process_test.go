@@ -15,10 +15,11 @@ import (
 	"time"
 )
 
-// processEnv makes TestOtherProcess the server of TestProcessStoppedAndKilled.
+// processEnv names the environment variable that enables TestOtherProcess.
 const processEnv = "STARLING_TEST_TRANSPORT_SERVER"
 
-// TestOtherProcess answers pings and nothing else, until it is killed or its standard input ends.
+// TestOtherProcess is not a test but the server subprocess of TestProcessStoppedAndKilled. It
+// answers only pings, until it is killed or its standard input is closed.
 func TestOtherProcess(t *testing.T) {
 	if os.Getenv(processEnv) == "" {
 		t.Skip("runs as the other process of TestProcessStoppedAndKilled")

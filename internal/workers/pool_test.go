@@ -114,10 +114,10 @@ func TestWorkersSurviveUntilIdleTimeout(t *testing.T) {
 		const idle = time.Second
 		p := New(8, idle)
 		defer p.Close()
-		run(p, 1) // the sweeps begin
+		run(p, 1) // starts the periodic sweep for idle workers
 		time.Sleep(idle - time.Millisecond)
 		run(p, 5)
-		time.Sleep(idle - time.Millisecond) // one sweep
+		time.Sleep(idle - time.Millisecond) // one sweep runs meanwhile
 		wantSizes(t, p, 5, 5)
 	})
 }

@@ -59,7 +59,8 @@ func TestWindow(t *testing.T) {
 	}
 }
 
-// Averaging the percentiles of these nodes would give a p50 of 750 ms and a p99 of 1 s.
+// Cluster percentiles must come from the merged histograms. Averaging these nodes' percentiles
+// would wrongly give a p50 of 750 ms and a p99 of 1 s.
 func TestMergeUsesHistograms(t *testing.T) {
 	m := NewMerger(mustWindow(t, noon, 30*time.Second))
 	busy, slow := telemetry.LatencyHistogram{3: 995}, telemetry.LatencyHistogram{12: 5}
@@ -130,7 +131,7 @@ func TestRunSamplesLoadAndState(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		time.Sleep(2 * time.Second) // the first sample covers only 8 seconds
 		metrics, source := telemetry.NewMetrics("test"), new(mutableSource)
-		metrics.RecordRequest("get", "quorum", "ok", time.Second) // precedes the history
+		metrics.RecordRequest("get", "quorum", "ok", time.Second) // before sampling starts, so not counted
 		source.Store(&State{Problem: "starting"})
 		r := NewRecorder("n1", "1.2", time.Now)
 		ctx, cancel := context.WithCancel(t.Context())

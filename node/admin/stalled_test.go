@@ -9,7 +9,8 @@ import (
 	"github.com/starling-db/starling/ring"
 )
 
-// TestRemedies replaces the first of four nodes, which is down, under different bucket defaults.
+// TestRemedies checks the remedy suggested when a rebalance replaces a down node (the first of
+// four), for various N, R and W.
 func TestRemedies(t *testing.T) {
 	old, other := ring.NodeID{1}, ring.NodeID{2}
 	oneZone, twoDatacenters, loneNode := []string{"", "", "", ""}, []string{"eu/1", "eu/2", "us/1", "us/2"}, []string{"eu/1", "us/1", "us/2", "us/3"}

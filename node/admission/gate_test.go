@@ -23,7 +23,7 @@ import (
 type fakeNode struct {
 	Access
 	notReady string
-	latency  time.Duration // the last one observed
+	latency  time.Duration // last value passed to ObserveLatency
 }
 
 func (n *fakeNode) NotReadyReason() string                               { return n.notReady }
@@ -158,8 +158,8 @@ func newGate(users bool) *Gate {
 	})
 }
 
-// TestPerUserLimit checks the per-user limit by requesting the node's whole capacity as one user.
-// The limit of half the capacity applies only if the node distinguishes users.
+// TestPerUserLimit checks that a user who competes with others gets at most half of the node's
+// request slots. The limit applies only if permissions are enforced.
 func TestPerUserLimit(t *testing.T) {
 	for _, c := range []struct {
 		name  string

@@ -24,7 +24,7 @@ func TestWrongClockDoesNotRaiseUpperBound(t *testing.T) {
 	defer store.Close()
 	const offset = 500 * time.Millisecond
 	begun := time.UnixMilli(1e12)
-	var looks, right atomic.Int64 // readings taken, and readings before the clock jumps 1 h
+	var looks, right atomic.Int64 // clock readings so far; readings before the 1 h jump
 	clock := causal.NewClock(func() time.Time {
 		if looks.Add(1) > right.Load() {
 			return begun.Add(time.Hour)

@@ -46,8 +46,9 @@ func loadSourcedSettings(t *testing.T, all ...sourcedSetting) (Config, error) {
 	return load(t, args, environ, yaml.String())
 }
 
-// TestAliasPrecedence tries each spelling in each source, alone and against each spelling in
-// each lower source. It reads the result by the original key, which JSON output must keep.
+// TestAliasPrecedence checks that flags override the environment, which overrides the file, whether
+// each uses a setting's standard name or its alias. It reads the result under the alias, because
+// JSON output must keep that older name.
 func TestAliasPrecedence(t *testing.T) {
 	for _, r := range renamed {
 		check := func(want string, all ...sourcedSetting) {

@@ -59,7 +59,7 @@ func TestPrecedence(t *testing.T) {
 	}
 }
 
-// Every key must mean the same in all three sources.
+// Every setting has the same effect as a flag, an environment variable and a YAML key.
 func TestEverySettingInEverySource(t *testing.T) {
 	texts := map[string]string{
 		"name": "n9", "dir": "/data", "zone": "z", "client-addr": "0.0.0.0:1", "peer-addr": "[::]:2",

@@ -10,7 +10,7 @@ import (
 	"testing"
 )
 
-// manual is the generated configuration reference.
+// manual is the path of the generated configuration reference.
 const manual = "../../docs/reference/configuration.md"
 
 var rewrite = flag.Bool("rewrite", false, "regenerate the configuration reference")

@@ -54,8 +54,8 @@ func TestUnhealthyFilterAcceptsFormerName(t *testing.T) {
 	}
 }
 
-// unhealthyCluster is a cluster in which the doctor finds a problem with every node, with its hints and with
-// its backups.
+// unhealthyCluster is a cluster in which the health checks find problems with every node, its hints
+// and its backups.
 type unhealthyCluster struct{ *manynodes.Cluster }
 
 func unhealthyConsole(t testing.TB, nodes, partitions int) http.Handler {
@@ -371,7 +371,7 @@ func TestOverviewWhenHealthChecksFail(t *testing.T) {
 	}
 }
 
-// recordingCluster is a cluster that records the changes that forms request.
+// recordingCluster records the ring changes that the console's forms submit.
 type recordingCluster struct {
 	*manynodes.Cluster
 	done []string
@@ -414,7 +414,7 @@ func TestAccessPageStatesEnforcement(t *testing.T) {
 	wantText(t, console.New(o), "/access", "!does not enforce permissions")
 }
 
-// laggingArchiveCluster is a cluster whose archive trails by loss, although no node reports an error.
+// laggingArchiveCluster is a cluster whose archive lags behind although no node reports an error.
 type laggingArchiveCluster struct {
 	*manynodes.Cluster
 	loss time.Duration
@@ -424,7 +424,8 @@ func (c laggingArchiveCluster) CheckArchive(context.Context, ...client.CallOptio
 	return &client.Archive{On: true, Loss: c.loss, HeldBackBy: "n3", Nodes: []client.ArchivingNode{{Name: "n3"}}}, nil
 }
 
-// One node is always the furthest behind, which matters only if the archive is late.
+// Some node is always the furthest behind, so the Backups page names it only if the archive is
+// late.
 func TestBackupsPageBlamesOnlyLateNodes(t *testing.T) {
 	for loss, want := range map[time.Duration]string{time.Second: "!Nodes delaying", time.Hour: "Nodes delaying"} {
 		c := newFakeCluster(t, 5, 16)

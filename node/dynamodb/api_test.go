@@ -15,8 +15,9 @@ import (
 	pb "github.com/starling-db/starling/proto/starling/v1"
 )
 
-// The tests in this package need no SDK, and inject faults between the adapter and its node. The module
-// test/dynamodb checks each operation's parameters with real clients.
+// TestAPI sends raw HTTP requests without an AWS SDK, and injects faults between the DynamoDB
+// adapter and its node. The module test/dynamodb checks each operation's parameters with real
+// clients.
 func TestAPI(t *testing.T) {
 	startCluster(t, 3, "").runAll(map[string]func(caller){
 		"items": testItems, "tables": testTables, "batches": testBatches, "transactions": testTransactions,

@@ -26,7 +26,7 @@ func must[T any](v T, err error) T {
 	return v
 }
 
-// interceptor wraps a unary native call of the adapter. send makes the call.
+// interceptor wraps a unary gRPC call from the adapter to its node. send makes the call.
 type interceptor func(request any, send func() error) error
 
 // interceptedConn lets a test delay or fail the calls between an adapter and its real node.
@@ -47,8 +47,8 @@ func (c interceptedConn) Invoke(ctx context.Context, method string, in, out any,
 type caller struct {
 	*testing.T
 	cluster     *testcluster.Cluster
-	api         *api                         // of the first node
-	interceptor *atomic.Pointer[interceptor] // of the first node
+	api         *api                         // the first node's adapter
+	interceptor *atomic.Pointer[interceptor] // applies to the first node only
 	node        int
 	transport   *http.Transport
 	sign        func(r *http.Request, body string) // nil unless the cluster uses TLS
@@ -100,7 +100,8 @@ type response struct {
 	body   string
 }
 
-// do sends a request whose body is the formatted JSON members.
+// do calls a DynamoDB operation. members is a format string for the JSON body without its outer
+// braces.
 func (c caller) do(operation, members string, args ...any) response {
 	return c.send("POST", "{"+fmt.Sprintf(members, args...)+"}", "X-Amz-Target", targetPrefix+operation)
 }
@@ -142,7 +143,7 @@ func (r response) field(path string) string {
 	return string(must(json.Marshal(v)))
 }
 
-// ok requires success, and fields given as "path=value".
+// ok checks that the request succeeded and that each field, given as "path=value", matches.
 func (r response) ok(fields ...string) response {
 	r.t.Helper()
 	return r.fails("", fields...)

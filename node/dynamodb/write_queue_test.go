@@ -58,7 +58,8 @@ func (c caller) numQueued() (n int) {
 }
 
 // runQueued blocks the adapter's reads until all requests are queued in order, and returns their
-// responses. The first request forms a group of its own. Native writes fail with writeErr if it is set.
+// responses. The first request commits alone; the rest can share a group commit. If writeErr is
+// set, writes to the node fail with it.
 func (c caller) runQueued(writeErr error, requests ...func() response) []response {
 	var reading atomic.Bool
 	release := make(chan struct{})
@@ -81,8 +82,8 @@ func (c caller) runQueued(writeErr error, requests ...func() response) []respons
 	return responses
 }
 
-// A condition that fails only because of an earlier write in its group must not be reported if the
-// group is not stored.
+// In a group commit, a condition can fail because of an earlier write in the group. If the commit
+// then fails, the request must report that error instead of the failed condition.
 func testFailedGroup(c caller) {
 	t := c.createTable("group")
 	remove := func() response { return c.do("DeleteItem", `%s,%s,"ReturnValues":"ALL_OLD"`, t, keyA) }

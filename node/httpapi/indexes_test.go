@@ -10,7 +10,7 @@ func (c *caller) buildIndex(bucket, name, definition string) {
 	c.do("PUT "+bucket+"/indexes/"+name, definition).want(201)
 	deadline := time.Now().Add(time.Minute)
 	for c.do("GET "+bucket+"/indexes", "").want(200).field("indexes.0.ready") == "false" {
-		if time.Now().After(deadline) { // the node paces these requests
+		if time.Now().After(deadline) { // no sleep: the node rate-limits these requests
 			c.Fatalf("index %s of bucket %s is not ready after a minute", name, bucket)
 		}
 	}

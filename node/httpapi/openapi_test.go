@@ -75,7 +75,8 @@ func TestOpenAPIMatchesRoutes(t *testing.T) {
 	}
 }
 
-// checkExchange validates a response, and the body of a successful request, against the document.
+// checkExchange validates a response, and the body of a successful request, against the OpenAPI
+// document.
 func checkExchange(r response, requestBody string) error {
 	if r.Header.Get("Cache-Control") != "no-store" || r.Header.Get("X-Content-Type-Options") != "nosniff" {
 		return errors.New("the security headers are missing")

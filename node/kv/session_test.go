@@ -16,7 +16,7 @@ import (
 
 const maxNodeReplyBytes = 256 << 20
 
-// newTestSession is a session without a stream.
+// newTestSession returns a session without a gRPC stream.
 func newTestSession(t *testing.T) *session {
 	gate := admission.New(admission.Options{Metrics: telemetry.NewMetrics("test"), Now: time.Now})
 	s := &session{
@@ -179,7 +179,7 @@ func TestRepliesOfAllSessionsAreBounded(t *testing.T) {
 			}
 		}
 	}
-	const firstReplies = 2 * 901 << 10 // the last two sessions find the node full
+	const firstReplies = 2 * 901 << 10 // the last two sessions each queue one reply over the limit
 	if held := node.queuedReplyBytes.Load(); held > maxNodeReplyBytes+int64(refused)*smallReplyBytes+firstReplies ||
 		held < maxNodeReplyBytes*9/10 {
 		t.Errorf("%d bytes wait, of %d", held, maxNodeReplyBytes)

@@ -16,7 +16,7 @@ func TestWaitsCountOnlyLaterReads(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var w WaitRegistry
 		item := causal.ItemKey{Bucket: 1, Partition: []byte("k")}
-		now := causal.HLC(1) // the last write
+		now := causal.HLC(1) // timestamp of the item's latest write
 		reads := 0
 		read := func() (pollResult, error) {
 			reads++

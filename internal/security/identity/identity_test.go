@@ -61,7 +61,7 @@ func TestTrustPolicyVerify(t *testing.T) {
 		shown []*x509.Certificate
 		kind  Kind
 		after time.Duration
-		want  string // part of the error; empty: none
+		want  string // substring of the expected error; empty for success
 	}{
 		{"node", ours.mustIssue(t, n4, "10.0.0.4", "n4.example.com"), Node, 0, ""},
 		{"user", ours.mustIssue(t, app), User, 0, ""},

@@ -37,7 +37,7 @@ func TestTicket(t *testing.T) {
 		"slt1_abc":                        "not a join token",
 		"slj1_":                           "is corrupt",
 		word[:len(word)-1]:                "is corrupt",
-		word[:100] + "\n" + word[100:]:    "is corrupt", // an editor has broken the line
+		word[:100] + "\n" + word[100:]:    "is corrupt", // as if an editor had wrapped the line
 		word[:200] + "x" + word[201:]:     "is corrupt",
 		word + strings.Repeat("A", 1<<17): "is corrupt",
 	} {

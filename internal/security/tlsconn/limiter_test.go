@@ -11,8 +11,8 @@ import (
 	"github.com/starling-db/starling/internal/security/identity"
 )
 
-// Stalled handshakes block no other client, even with a single slot. They end at the deadline of
-// their connection and are counted.
+// Stalled handshakes do not block other clients, even if the limiter has a single slot. They fail
+// at the connection's deadline and are reported as rejected.
 func TestIdleHandshakesHoldNoSlot(t *testing.T) {
 	ca := newCA(t)
 	name := func(n string) identity.Name { return identity.Name{Cluster: "shop", Kind: identity.Node, Name: n} }

@@ -53,8 +53,8 @@ func newCA(t *testing.T) identity.KeyPair {
 	return ca
 }
 
-// echo starts a server that writes the identity of the peer and then echoes its input. A nil layer
-// simulates a node without TLS support.
+// echo starts a server that answers the line "hello" with the name in the client's certificate. A
+// nil layer simulates a node without TLS support.
 func echo(t *testing.T, l *Layer) (addr string) {
 	t.Helper()
 	listener, err := net.Listen("tcp", "127.0.0.1:0")
@@ -134,7 +134,8 @@ func TestModes(t *testing.T) {
 	}
 }
 
-// hello connects to an echo server, and returns the client's name as that server sees it.
+// hello sends "hello" to the test server at addr and returns the client's name as the server sees
+// it.
 func hello(t *testing.T, l *Layer, addr string) (string, net.Conn, error) {
 	t.Helper()
 	ctx, cancel := context.WithTimeout(t.Context(), time.Minute)

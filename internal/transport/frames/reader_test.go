@@ -19,7 +19,8 @@ import (
 	pb "github.com/starling-db/starling/proto/starling/v1"
 )
 
-// TestMessageReader also checks that gRPC's server stream still has the methods of transportStream.
+// TestMessageReader reads messages from a real gRPC server stream, so it also fails if a gRPC
+// upgrade removes a method of transportStream.
 func TestMessageReader(t *testing.T) {
 	const maxBytes = 2 << 20
 	echo := func(_ any, stream grpc.ServerStream) error {

@@ -72,7 +72,7 @@ func fill(r *rand.Rand, m protoreflect.Message, depth int, odd bool) {
 	fields := m.Descriptor().Fields()
 	for i := range fields.Len() {
 		f := fields.Get(i)
-		few := f.ContainingOneof() != nil && !f.HasOptionalKeyword() // most oneofs have many cases
+		few := f.ContainingOneof() != nil && !f.HasOptionalKeyword() // favor a oneof's first cases
 		if f.Message() != nil && depth == 0 || r.IntN(4) == 0 || few && r.IntN(3) > 0 && f.Number() > 11 {
 			continue
 		}

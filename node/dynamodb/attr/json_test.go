@@ -128,7 +128,8 @@ func randomValue(t *testing.T, rng *rand.Rand, dataType Type) Value {
 	return v
 }
 
-// checkRoundTrip also checks that the decoder charges exactly the item's size.
+// checkRoundTrip checks that item survives encoding and decoding, and that the decoder counts
+// exactly the item's size against its limit.
 func checkRoundTrip(t *testing.T, item Item) {
 	t.Helper()
 	data := item.Encode()

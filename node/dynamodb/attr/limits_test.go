@@ -56,7 +56,8 @@ func TestSubstitutionsLimit(t *testing.T) {
 	}
 }
 
-// checkRejection parses a value that consists of prefix and count copies of repeated.
+// checkRejection checks that parsing prefix followed by count copies of repeated fails with want,
+// and allocates at most maxBytes.
 func checkRejection(t *testing.T, prefix, repeated string, count int, want error, maxBytes uint64) {
 	t.Helper()
 	data := itemWith(prefix + strings.Repeat(repeated, count))

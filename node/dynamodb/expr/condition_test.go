@@ -99,7 +99,8 @@ func (g conditionGenerator) comparison() (string, bool) {
 	return strings.Replace(choice.text, "?", name, 1), choice.result
 }
 
-// condition adds parentheses only if its operator has a lower precedence than its parent.
+// condition returns a random condition and its expected result. It adds parentheses only if its
+// operator has a lower precedence than parent.
 func (g conditionGenerator) condition(depth, parent int) (text string, result bool) {
 	const or, and, not, comparison = 0, 1, 2, 3
 	precedence := g.IntN(4)

@@ -17,8 +17,8 @@ func decode[T any](text string) (v T) {
 	return v
 }
 
-// plain converts an object in ordinary JSON. Nested objects such as {"NS":["1"]} and {"B":""} keep
-// their DynamoDB meaning.
+// plain converts an ordinary JSON object to an item. Nested objects such as {"NS":["1"]} and
+// {"B":""} keep their DynamoDB meaning.
 func plain(text string) attr.Item { return plainValue(decode[any](text)).Map }
 
 func plainValue(x any) (v attr.Value) {
