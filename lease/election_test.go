@@ -35,7 +35,7 @@ func TestElection(t *testing.T) {
 		expect := func(want string) {
 			t.Helper()
 			if got := <-seen; got != want {
-				t.Fatalf("%s leads, not %s", got, want)
+				t.Fatalf("leader = %s, want %s", got, want)
 			}
 		}
 		expect("nobody")
@@ -60,7 +60,7 @@ func TestElection(t *testing.T) {
 		}()
 		time.Sleep(time.Minute)
 		if leader, err := watcher.Leader(ctx); err != nil || leader == nil || leader.Label != "n0" {
-			t.Fatalf("%+v leads, %v", leader, err)
+			t.Fatalf("leader = %+v, %v", leader, err)
 		}
 		links[0].setPartitioned(true)
 		held := <-won
@@ -69,7 +69,7 @@ func TestElection(t *testing.T) {
 				break
 			}
 			if got != "nobody" {
-				t.Fatalf("%s leads", got)
+				t.Fatalf("unexpected leader %s", got)
 			}
 		}
 		if err := elections[1].Resign(); err != nil || !errors.Is(context.Cause(held.Context()), ErrReleased) {
@@ -110,7 +110,7 @@ func TestNonLinearizableBucketIsRejected(t *testing.T) {
 			t.Errorf("list: %v, %v", list, err)
 		}
 		if list, err := List(t.Context(), l.Client); err != nil || len(list) > 0 {
-			t.Errorf("there is no bucket, and it has the leases %v, %v", list, err)
+			t.Errorf("List without a lease bucket = %v, %v", list, err)
 		}
 	})
 }

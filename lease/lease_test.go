@@ -122,7 +122,7 @@ func TestTokensIncrease(t *testing.T) {
 		held = acquire(t, l, "job") // blocks until the previous lease expires
 		rises("an expiry", held.Token())
 		if waited := time.Since(began); waited < DefaultTTL || waited > DefaultTTL+3*time.Second {
-			t.Errorf("a lease that nobody renews is free after %v", waited)
+			t.Errorf("an unrenewed lease expired after %v", waited)
 		}
 		if _, err := l.Delete(ctx, DefaultBucket, client.NewKey("job", "")); err != nil {
 			t.Fatal(err)
@@ -171,7 +171,7 @@ func TestPartitionedHolder(t *testing.T) {
 		}
 		// Simulate a delayed release that was sent before the lease changed holders.
 		if err := held.store.release(t.Context(), held.info); !errors.Is(err, ErrLost) {
-			t.Errorf("a late release that knows its write: %v", err)
+			t.Errorf("delayed release with the old lease version: %v", err)
 		}
 		if _, err := Renew(t.Context(), first.Client, "job", held.Token()); !errors.Is(err, ErrLost) {
 			t.Errorf("a late renewal: %v", err)

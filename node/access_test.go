@@ -22,12 +22,12 @@ func TestUsersWithLimitedPermissions(t *testing.T) {
 	t.Parallel()
 	g := startSecureNode(t, keepDefaultConfig)
 	for name, test := range map[string]func(*testing.T, *secureNode){
-		"who may write sees what is there":       writeOnlyUserCannotRead,
-		"a right that was revoked lives on":      revokedWhileOpen,
-		"a certificate that has expired does":    expiredWhileOpen,
-		"tokens of one bucket open another":      tokensOfAnotherBucket,
-		"a bucket's new namesake has its rights": recreatedBucketLosesGrants,
-		"conflict samples reveal keys":           conflictSamplesRequireRead,
+		"write-only user cannot read":       writeOnlyUserCannotRead,
+		"revocation affects open streams":   revokedWhileOpen,
+		"certificate expiry ends a session": expiredWhileOpen,
+		"tokens are bound to their bucket":  tokensOfAnotherBucket,
+		"recreated bucket loses its grants": recreatedBucketLosesGrants,
+		"conflict samples require read":     conflictSamplesRequireRead,
 	} {
 		t.Run(name, func(t *testing.T) { test(t, g.forSubtest(t)) })
 	}
@@ -76,12 +76,12 @@ func writeOnlyUserCannotRead(t *testing.T, g *secureNode) {
 
 	explain := &pb.WriteOptions{Explain: true}
 	for name, change := range map[string]func(*pb.PutRequest){
-		"blindly":                        func(*pb.PutRequest) {},
-		"with the request id of another": func(r *pb.PutRequest) { r.RequestId = id },
-		"with a damaged context":         func(r *pb.PutRequest) { r.Context = []byte("nonsense") },
-		"at a level that can't be":       func(r *pb.PutRequest) { r.Options.W = &pb.Consistency{Kind: &pb.Consistency_Replicas{Replicas: 9}} },
-		"too much":                       func(r *pb.PutRequest) { r.Value = make([]byte, 17<<20) },
-		"over all that is there":         func(r *pb.PutRequest) { r.Context = []byte("*") },
+		"blindly":                           func(*pb.PutRequest) {},
+		"with the request id of another":    func(r *pb.PutRequest) { r.RequestId = id },
+		"with a damaged context":            func(r *pb.PutRequest) { r.Context = []byte("nonsense") },
+		"with an invalid consistency level": func(r *pb.PutRequest) { r.Options.W = &pb.Consistency{Kind: &pb.Consistency_Replicas{Replicas: 9}} },
+		"with an oversized value":           func(r *pb.PutRequest) { r.Value = make([]byte, 17<<20) },
+		"with the wildcard context":         func(r *pb.PutRequest) { r.Context = []byte("*") },
 	} {
 		r := &pb.PutRequest{Bucket: "letters", Key: itemKey("box"), Value: []byte("mine"), Options: proto.CloneOf(explain)}
 		change(r)
@@ -242,7 +242,7 @@ func expiredWhileOpen(t *testing.T, g *secureNode) {
 	select {
 	case err := <-ended:
 		if err == nil {
-			t.Error("an answer to nothing")
+			t.Error("received a reply without a request")
 		}
 	case <-time.After(time.Minute):
 		t.Fatal("the session is still open")
@@ -250,7 +250,7 @@ func expiredWhileOpen(t *testing.T, g *secureNode) {
 	ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
 	defer cancel()
 	if _, err := app.Get(ctx, &pb.GetRequest{Key: itemKey("a")}); err == nil {
-		t.Error("the certificate opens a new connection")
+		t.Error("the expired certificate was accepted on a new connection")
 	}
 }
 
@@ -317,6 +317,6 @@ func recreatedBucketLosesGrants(t *testing.T, g *secureNode) {
 	}
 	g.bucket("leased")
 	if _, err := app.Get(t.Context(), get); status.Code(err) != codes.PermissionDenied {
-		t.Errorf("the last tenant reads the new bucket: %v", err)
+		t.Errorf("the old grant applies to the recreated bucket: %v", err)
 	}
 }

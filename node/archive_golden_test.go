@@ -87,7 +87,7 @@ func writeOldArchive(t *testing.T, file string) {
 	write(0, 20, "old ")
 	c.setArchiving(true)
 	c.waitArchived(0)
-	c.Eventually("all partitions have a base", func() bool {
+	c.Eventually("all partitions have a full backup", func() bool {
 		_, err := c.Admin(1).RestoreBucket(t.Context(), &pb.RestoreBucketRequest{Bucket: "carts", To: "later"})
 		return err == nil
 	})

@@ -49,10 +49,10 @@ func TestArchiveMetrics(t *testing.T) {
 		time.Sleep(20 * time.Minute)
 		if loss, spool, uploads, failed := figure("loss_seconds"), figure("spool_bytes"), figure("uploads_total"), figure("uploads_failed_total"); loss != 0 ||
 			spool != 0 || uploads == 0 || failed != 0 {
-			t.Errorf("all is there: loss %v, spool %v, uploads %v, failed %v", loss, spool, uploads, failed)
+			t.Errorf("archive up to date: loss %v, spool %v, uploads %v, failed %v", loss, spool, uploads, failed)
 		}
 		if age := figure("base_age_seconds"); age < 60 || age > 20*60 {
-			t.Errorf("the first base has an age of %v s", age)
+			t.Errorf("the first full backup is %v s old", age)
 		}
 
 		must(t, os.Rename(dir, dir+".away"))
@@ -64,12 +64,12 @@ func TestArchiveMetrics(t *testing.T) {
 			t.Errorf("loss is %v s after 300", loss)
 		}
 		if spool, failed := figure("spool_bytes"), figure("uploads_failed_total"); spool == 0 || failed == 0 || figure("uploads_total") != uploads {
-			t.Errorf("the archive is away: spool %v, failed %v", spool, failed)
+			t.Errorf("during the outage: spool %v, failed %v", spool, failed)
 		}
 		a, err := cl.DescribeArchive(t.Context())
 		must(t, err)
 		if a.Loss < 290*time.Second || len(a.Nodes) != 3 || !strings.Contains(a.Nodes[0].Problem, "check that the volume is mounted") {
-			t.Errorf("the archive is away: %+v", a)
+			t.Errorf("during the outage: %+v", a)
 		}
 
 		must(t, os.Rename(dir+".away", dir))

@@ -204,7 +204,7 @@ func TestRestoreIntoAnotherCluster(t *testing.T) {
 		before.put(i%5, &pb.PutRequest{Bucket: "last", Key: key(k, ""), Value: []byte(k), Ttl: &pb.TimeToLive{Kind: &pb.TimeToLive_Ms{Ms: 3_600_000}}})
 		want[k], last[k] = []string{k}, []string{k}
 	}
-	before.Eventually("all partitions have a base", func() bool {
+	before.Eventually("all partitions have a full backup", func() bool {
 		_, err := before.Admin(1).RestoreBucket(t.Context(), &pb.RestoreBucketRequest{Bucket: "default", To: "later"})
 		return err == nil
 	})
@@ -227,7 +227,7 @@ func TestRestoreIntoAnotherCluster(t *testing.T) {
 	after.wantContents(2, "last", last)
 	for _, v := range after.get(0, &pb.GetRequest{Bucket: "last", Key: key("k0007", "")}).GetVersions() {
 		if left := time.Until(time.UnixMilli(v.GetExpiresAtMs())); left < 50*time.Minute || left > 70*time.Minute {
-			t.Errorf("what was to live for an hour has %v left", left)
+			t.Errorf("an item with a TTL of one hour has %v left", left)
 		}
 	}
 	some := after.restoreAndWait(2, &pb.RestoreBucketRequest{Bucket: "last", To: "some", Prefix: []byte("k001")})
@@ -239,9 +239,9 @@ func TestRestoreIntoAnotherCluster(t *testing.T) {
 	after.restoreAndWait(0, &pb.RestoreBucketRequest{Bucket: "last", To: "twice"})
 	after.wantContents(1, "twice", last)
 	_, err := after.Admin(0).RestoreBucket(t.Context(), &pb.RestoreBucketRequest{Bucket: "last", To: "default", Apply: true})
-	wantReason(t, "into one that has items", err, pb.Reason_REASON_BUCKET_EXISTS)
+	wantReason(t, "into a non-empty bucket", err, pb.Reason_REASON_BUCKET_EXISTS)
 	_, err = after.Admin(0).RestoreBucket(t.Context(), &pb.RestoreBucketRequest{Bucket: "last", To: "x", AtMs: time.Now().Add(time.Hour).UnixMilli()})
-	wantReason(t, "a time to come", err, pb.Reason_REASON_ARCHIVE)
+	wantReason(t, "a future time", err, pb.Reason_REASON_ARCHIVE)
 	_, err = after.Admin(0).RestoreBucket(t.Context(), &pb.RestoreBucketRequest{Bucket: "nothing", To: "x"})
 	wantReason(t, "no such bucket", err, pb.Reason_REASON_UNKNOWN_BUCKET)
 }

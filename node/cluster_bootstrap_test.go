@@ -45,7 +45,7 @@ func TestBootstrap(t *testing.T) {
 	c.WaitReady()
 	ids := c.clusterIDs()
 	if len(ids) != 1 || len(ids[0]) != 16 {
-		t.Fatalf("five nodes founded %d clusters: %x", len(ids), ids)
+		t.Fatalf("five nodes bootstrapped %d clusters: %x", len(ids), ids)
 	}
 	c.put(2, &pb.PutRequest{Key: key("kept", ""), Value: []byte("kept")})
 
@@ -57,7 +57,7 @@ func TestBootstrap(t *testing.T) {
 	}
 	c.WaitReady()
 	if again := c.clusterIDs(); !slices.Equal(again, ids) {
-		t.Errorf("after a crash of all the cluster is %x, was %x", again, ids)
+		t.Errorf("after all nodes crashed, the cluster ID is %x, was %x", again, ids)
 	}
 	c.want(4, "", key("kept", ""), "kept")
 }

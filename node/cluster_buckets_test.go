@@ -22,11 +22,11 @@ func TestBuckets(t *testing.T) {
 	first := c.bucket(3, "birds")
 	if first.GetN() != 5 || !proto.Equal(first.GetR(), replicas(2)) || !proto.Equal(first.GetW(), all) ||
 		first.GetConflict() != wanted.GetConflict() || first.GetDurability() != pb.Durability_DURABILITY_SYNC {
-		t.Errorf("the bucket that was made: %v", first)
+		t.Errorf("created bucket: %v", first)
 	}
 	again, err := c.Admin(4).CreateBucket(ctx, &pb.CreateBucketRequest{Bucket: wanted})
 	if err != nil || again.GetCreated() || again.GetBucket().GetId() != first.GetId() {
-		t.Errorf("made again: %v, %v", again, err)
+		t.Errorf("repeated CreateBucket: %v, %v", again, err)
 	}
 	checkInvalidBucketRequests(ctx, c)
 
@@ -56,9 +56,9 @@ func checkInvalidBucketRequests(ctx context.Context, c *cluster) {
 		wantReason(c.t, "a bucket "+name, err, pb.Reason_REASON_INVALID_ARGUMENT)
 	}
 	_, err = c.Admin(0).AlterBucket(ctx, &pb.AlterBucketRequest{Name: "nowhere", W: one})
-	wantReason(c.t, "a change of no bucket", err, pb.Reason_REASON_UNKNOWN_BUCKET)
+	wantReason(c.t, "altering an unknown bucket", err, pb.Reason_REASON_UNKNOWN_BUCKET)
 	_, err = c.Admin(0).DropBucket(ctx, &pb.DropBucketRequest{Name: "nowhere"})
-	wantReason(c.t, "a drop of no bucket", err, pb.Reason_REASON_UNKNOWN_BUCKET)
+	wantReason(c.t, "dropping an unknown bucket", err, pb.Reason_REASON_UNKNOWN_BUCKET)
 	_, err = c.Admin(0).DropBucket(ctx, &pb.DropBucketRequest{Name: "default"})
 	wantReason(c.t, "a drop of the default bucket", err, pb.Reason_REASON_INVALID_ARGUMENT)
 }
@@ -86,7 +86,7 @@ func dropBucketWhileNodeDown(ctx context.Context, c *cluster, first *pb.Bucket) 
 	c.put(2, &pb.PutRequest{Bucket: "bats", Key: k, Value: []byte("new")})
 
 	c.startAndWaitReady(away)
-	c.Eventually("the node that was away learns all of it", func() bool {
+	c.Eventually("the restarted node learns of all bucket changes", func() bool {
 		birds, bats := c.bucket(away, "birds"), c.bucket(away, "bats")
 		return bats.GetN() == 5 && birds.GetN() == 3 && birds.GetId() != first.GetId()
 	})

@@ -34,7 +34,7 @@ func (c *cluster) localRead(at int, req *pb.OwnRequest) (reply *pb.OwnReply, ok 
 	r := s.next()
 	if r.GetError() != nil {
 		if !strings.Contains(r.GetError().String(), "ask_again_by") {
-			c.t.Errorf("%s answers %v: a client would not make a get", c.Name(at), r.GetError())
+			c.t.Errorf("%s returned %v, which does not make the client fall back to Get", c.Name(at), r.GetError())
 		}
 		return nil, false
 	}
@@ -77,11 +77,11 @@ func TestClientCoordinatedReads(t *testing.T) {
 		digest = got.GetDigest()
 		req.Key = other
 		if none, ok := c.localRead(at, req); !ok || !bytes.Equal(none.GetDigest(), make([]byte, 16)) {
-			t.Errorf("%s has %v, %v of what was never written", c.Name(at), none, ok)
+			t.Errorf("%s returned %v, %v for an absent item", c.Name(at), none, ok)
 		}
 	}
 	if _, ok := c.localRead(others[0], c.localReadRequest(others[0], "default", k)); ok {
-		t.Error("a node answers that is no owner")
+		t.Error("a non-owner served a local read")
 	}
 	checkMismatchedReadPlans(c, owners, c.localReadRequest(owners[0], "default", k))
 	checkLocalReadsDuringRebalance(c, e)
@@ -98,7 +98,7 @@ func checkMismatchedReadPlans(c *cluster, owners []int, req *pb.OwnRequest) {
 		"by no N":                       func(r *pb.OwnRequest) { r.Column = 0 },
 		"for a bucket that was dropped": func(r *pb.OwnRequest) { r.BucketId++ },
 		"for no bucket":                 func(r *pb.OwnRequest) { r.Bucket = "nowhere" },
-		"that asks too few":             func(r *pb.OwnRequest) { r.Owners = 1 },
+		"with too few owners":           func(r *pb.OwnRequest) { r.Owners = 1 },
 		"at another level":              func(r *pb.OwnRequest) { r.R = all },
 		"at more than all":              func(r *pb.OwnRequest) { r.R, r.Owners = replicas(9), 9 },
 		"by datacenter":                 func(r *pb.OwnRequest) { r.R = level(pb.Level_LEVEL_LOCAL_QUORUM) },
@@ -127,8 +127,8 @@ func checkLocalReadsDuringRebalance(c *cluster, stable *ring.Epoch) {
 	if old.GetEpoch() != stable.Number {
 		c.t.Fatalf("the ring is at epoch %d", old.GetEpoch())
 	}
-	c.wantLocalReadRejected(owners[0], old, "planned before the move", func(*pb.OwnRequest) {})
-	c.wantLocalReadRejected(owners[0], old, "in the move", func(r *pb.OwnRequest) { r.Epoch = joint.Number })
+	c.wantLocalReadRejected(owners[0], old, "planned before the rebalance", func(*pb.OwnRequest) {})
+	c.wantLocalReadRejected(owners[0], old, "during the rebalance", func(r *pb.OwnRequest) { r.Epoch = joint.Number })
 	if c.Node(owners[1]).Ring().Number == stable.Number {
 		c.wantLocalReadRejected(owners[1], behind, "whose epoch the node has yet to learn", func(r *pb.OwnRequest) { r.Epoch = joint.Number })
 	}
@@ -141,8 +141,8 @@ func checkLocalReadsDuringRebalance(c *cluster, stable *ring.Epoch) {
 		c.t.Fatal(err)
 	}
 	c.deliverEpoch(after, 4, owners[0])
-	c.wantLocalReadRejected(4, left, "for what it does not own any more", func(*pb.OwnRequest) {})
-	c.wantLocalReadRejected(4, left, "for what it does not own by the new epoch", func(r *pb.OwnRequest) { r.Epoch = after.Number })
+	c.wantLocalReadRejected(4, left, "for an item that it no longer owns", func(*pb.OwnRequest) {})
+	c.wantLocalReadRejected(4, left, "for an item that it does not own in the new epoch", func(r *pb.OwnRequest) { r.Epoch = after.Number })
 	c.wantLocalReadRejected(owners[0], old, "planned with owners of whom one has left", func(*pb.OwnRequest) {})
 }
 
@@ -154,7 +154,7 @@ func TestClientCoordinatedReadAfterDiskRollback(t *testing.T) {
 	c.put(0, &pb.PutRequest{Key: k, Value: []byte("v"), Options: &pb.WriteOptions{W: all}})
 	req := c.localReadRequest(0, "default", k)
 	if _, ok := c.localRead(0, req); !ok {
-		t.Fatal("the node refuses before it is rebuilt")
+		t.Fatal("the node rejected a local read before the disk rollback")
 	}
 	c.Stop(1)
 	c.Stop(2)

@@ -91,7 +91,7 @@ func TestClockSkew(t *testing.T) {
 			c.WaitReady()
 			resp := c.put(wrong, &pb.PutRequest{Key: key(t.Name(), "after"), Value: []byte("right"), Options: &pb.WriteOptions{W: all}})
 			if ahead := time.Until(writeTime(resp)); ahead > time.Second || ahead < -time.Minute {
-				t.Errorf("a write of the node that was set right is dated %v ahead", ahead)
+				t.Errorf("after the clock was corrected, a write's timestamp is %v ahead", ahead)
 			}
 		})
 	}
@@ -124,7 +124,7 @@ func (c *cluster) waitClockSkewDetected(node int) {
 	c.t.Helper()
 	c.Eventually("the node says that its clock is off", func() bool {
 		if _, err := c.tryPut(node, &pb.PutRequest{Key: key("wrong", ""), Value: []byte("x")}); err == nil {
-			c.t.Fatal("a node whose clock is off took a write")
+			c.t.Fatal("a node with a skewed clock accepted a write")
 		}
 		return strings.Contains(c.reasonNotReady(node), "its clock differs by")
 	})

@@ -46,7 +46,7 @@ func TestConditions(t *testing.T) {
 		present string // the value reported with a rejection; empty for none
 		refused bool
 	}{
-		{"absent, and is there", put("x", client.IfAbsent()), "free", true},
+		{"IfAbsent on an existing item", put("x", client.IfAbsent()), "free", true},
 		{"another value", put("x", client.IfValue([]byte("fre"))), "free", true},
 		{"the value", put("pro", client.IfValue([]byte("free"))), "", false},
 		{"an old version", put("x", client.IfVersion(first.Dot)), "pro", true},
@@ -56,7 +56,7 @@ func TestConditions(t *testing.T) {
 		{"no condition", put("tin"), "", false},
 		{"delete another value", func() error { _, err := cl.Delete(ctx, "accounts", ann, client.IfValue(nil)); return err }(), "tin", true},
 		{"delete", func() error { _, err := cl.Delete(ctx, "accounts", ann); return err }(), "", false},
-		{"present, and is deleted", put("x", client.IfPresent()), "", true},
+		{"IfPresent on a deleted item", put("x", client.IfPresent()), "", true},
 		{"absent after a delete", put("", client.IfAbsent()), "", false},
 		{"an empty value", put("full", client.IfValue(nil)), "", false},
 		{"a lease", put("mine", client.WithFence(7)), "", false},
@@ -68,14 +68,14 @@ func TestConditions(t *testing.T) {
 			t.Errorf("%s: %v", step.name, step.err)
 		case !step.refused:
 		case step.present == "" && e.Present != nil, step.present != "" && (e.Present == nil || string(e.Present.Value) != step.present):
-			t.Errorf("%s: the error says that %v is there, and not %q", step.name, e.Present, step.present)
+			t.Errorf("%s: the error reports the current value %v, want %q", step.name, e.Present, step.present)
 		}
 	}
 	id, err := cl.NewRequestID()
 	must(t, err)
 	for try := range 3 {
 		if err := put("x", client.WithFence(6), client.WithRequestID(id)); !errors.Is(err, client.ErrStaleToken) {
-			t.Errorf("try %d of a write with an old token: %v", try, err)
+			t.Errorf("attempt %d of a write with a stale fencing token: %v", try, err)
 		}
 	}
 	calls := 0
@@ -84,10 +84,10 @@ func TestConditions(t *testing.T) {
 		t.Errorf("an update with an old token ends after %d calls: %v", calls, err)
 	}
 	if _, err := cl.Put(ctx, "default", ann, nil, client.IfAbsent()); !errors.Is(err, client.ErrInvalidArgument) {
-		t.Errorf("a condition in a bucket that is not linear: %v", err)
+		t.Errorf("conditional write in a non-linearizable bucket: %v", err)
 	}
 	if _, _, err := cl.CreateBucket(ctx, client.Bucket{Name: "quick", Conflict: client.ConflictLinear, W: client.One}); !errors.Is(err, client.ErrInvalidArgument) {
-		t.Errorf("a linear bucket with W=one: %v", err)
+		t.Errorf("linearizable bucket with W=one: %v", err)
 	}
 }
 
@@ -127,12 +127,12 @@ func TestConcurrentLinearizableUpdates(t *testing.T) {
 			continue
 		}
 		if added.Number < 1 || added.Number > callers*each || told[added.Number] {
-			t.Errorf("an addition has left the sum %d, which is out of range or that of another one: %+v", added.Number, added.Written)
+			t.Errorf("Add returned the out-of-range or duplicate sum %d: %+v", added.Number, added.Written)
 		}
 		told[added.Number] = true
 	}
 	if !told[callers*each] { // no write follows the last increment
-		t.Errorf("no caller was told the last sum, %d", callers*each)
+		t.Errorf("no Add returned the final sum %d", callers*each)
 	}
 	seen := 0
 	for page, err := range cl.Query(ctx, "counts", []byte("n"), client.Range{}) {
@@ -197,7 +197,7 @@ func TestUpdateOfAbsentItem(t *testing.T) {
 // waitClientCoordinatedRead reads an item until the client uses a client-coordinated read.
 func (c *cluster) waitClientCoordinatedRead(cl *client.Client, bucket string, key client.Key) {
 	c.t.Helper()
-	c.Eventually("the client asks owners itself", func() bool {
+	c.Eventually("the client coordinates a read", func() bool {
 		_, err := cl.Get(c.t.Context(), bucket, key)
 		must(c.t, err)
 		return cl.Stats().Compared > 0

@@ -66,7 +66,7 @@ func TestEpochConsensus(t *testing.T) {
 	}
 	var l *consensus.ProposalLostError
 	if lost != nil || !errors.As(other, &l) || l.Number != 1 || !bytes.Equal(ring.AppendEpoch(nil, l.Winner), ring.AppendEpoch(nil, won)) {
-		t.Fatalf("of two rivals one won with %v, the other lost with %v", lost, other)
+		t.Fatalf("competing proposals: the winner returned %v, the loser %v", lost, other)
 	}
 	aborted, err := won.Abort()
 	if err != nil {
@@ -97,6 +97,6 @@ func TestEpochConsensus(t *testing.T) {
 		return errors.As(c.propose(0, again), &m) && m.Required == 3
 	})
 	if got := c.Node(0).Epoch().Number; got != 2 {
-		t.Errorf("a minority decided epoch %d", got)
+		t.Errorf("a minority committed epoch %d", got)
 	}
 }

@@ -34,7 +34,7 @@ func TestPartitionedDatacenters(t *testing.T) {
 		t.Fatal(err)
 	}
 	if get(us, "before") != 1 || get(eu, "before") != 1 {
-		t.Error("a local read misses what was written to each datacenter")
+		t.Error("a local read missed a write at EACH_QUORUM")
 	}
 	large, relayed := make([]byte, 64<<10), 0
 	for _, m := range c.put(eu, &pb.PutRequest{Bucket: "far", Key: key("large", ""), Value: large, Options: &pb.WriteOptions{W: all, Explain: true}}).GetExplain().GetReplicas() {
@@ -43,7 +43,7 @@ func TestPartitionedDatacenters(t *testing.T) {
 		}
 	}
 	if relayed != 2 {
-		t.Errorf("a large value was brought to %d owners in us by the third, want 2", relayed)
+		t.Errorf("a large value was relayed to %d owners in datacenter us, want 2", relayed)
 	}
 	for i := range c.Size() {
 		for j := range i {
@@ -58,18 +58,18 @@ func TestPartitionedDatacenters(t *testing.T) {
 				t.Errorf("local, through %s: %v", c.Name(through), err)
 			}
 			if get(through, name) == 0 {
-				t.Errorf("%s does not find what was written nearby", c.Name(through))
+				t.Errorf("%s missed a write in its own datacenter", c.Name(through))
 			}
 		}
 	}
-	c.Eventually("a refusal says that nobody is left in us", func() bool {
+	c.Eventually("the error reports no live replicas in datacenter us", func() bool {
 		// The put times out until the failure detector notices the partition.
 		info := infoOf(put(eu, "each", each, time.Second))
 		m := info.GetMetadata()
 		return info.GetReason() == "QUORUM_UNAVAILABLE" && m["datacenter"] == "us" && m["required"] == "2" && m["live"] == "0"
 	})
 	if _, err := c.tryGet(eu, &pb.GetRequest{Bucket: "far", Key: key("of eu", ""), Options: &pb.ReadOptions{Datacenter: "us"}}); reasonOf(err) != "QUORUM_UNAVAILABLE" {
-		t.Errorf("a node in eu answers for us: %v", err)
+		t.Errorf("read from datacenter us through a node in eu: %v", err)
 	}
 	c.Heal()
 	c.Eventually("both have everything", func() bool { return get(us, "of eu") > 0 && get(eu, "of us") > 0 })

@@ -51,7 +51,7 @@ func TestFullDisks(t *testing.T) {
 	// The write still reaches three replicas, because a fallback replaces the full owner.
 	resp := c.put(full, &pb.PutRequest{Key: k(11), Value: []byte("x"), Options: &pb.WriteOptions{W: all}})
 	if resp.GetFallbacks() != 1 {
-		t.Errorf("%d fallbacks stood in, want 1", resp.GetFallbacks())
+		t.Errorf("the write used %d fallbacks, want 1", resp.GetFallbacks())
 	}
 	c.want(full, "", k(0), "before")
 	c.want(full, "", k(1), "x")
@@ -59,7 +59,7 @@ func TestFullDisks(t *testing.T) {
 	for _, i := range append(owners[1:], others...) {
 		c.SetDiskFree(i, reserve-1)
 	}
-	c.Eventually("all nodes say so", func() bool {
+	c.Eventually("all nodes report a full disk", func() bool {
 		for i := range c.Size() {
 			if !isFull(i) {
 				return false
@@ -81,7 +81,7 @@ func TestFullDisks(t *testing.T) {
 	for i := range c.Size() {
 		c.SetDiskFree(i, room)
 	}
-	c.Eventually("writes go on", func() bool {
+	c.Eventually("writes resume", func() bool {
 		_, err := c.tryPut(full, &pb.PutRequest{Key: k(12), Value: []byte("x"), Options: &pb.WriteOptions{W: all, Mode: strict.Mode}})
 		return err == nil
 	})

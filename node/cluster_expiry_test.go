@@ -22,14 +22,14 @@ func TestExpiry(t *testing.T) {
 		name string
 		run  func(c *cluster)
 	}{
-		{"at once and everywhere", expiresEverywhere},
+		{"on all nodes", expiresEverywhere},
 		{"a delete without a context", deleteOfExpired},
 		{"a sibling", siblingExpires},
 		{"last write wins", lastWriteExpires},
-		{"pages count what is live", pagesSkipExpiredItems},
+		{"pages count only live items", pagesSkipExpiredItems},
 		{"a retry", retryKeepsExpiry},
 		{"a bucket's default", bucketExpiry},
-		{"no time to live", invalidTTLIsRejected},
+		{"invalid TTL", invalidTTLIsRejected},
 		{"clocks that differ", expiryUnderSkew},
 	} {
 		t.Run(test.name, func(t *testing.T) { test.run(c.forSubtest(t)) })
@@ -60,7 +60,7 @@ func (c *cluster) putWithTTL(at int, d time.Duration, req *pb.PutRequest) *pb.Pu
 	req.Ttl, req.Options = ttl(d), allOwners()
 	resp := c.put(at, req)
 	if want := writeTime(resp).Add(d).UnixMilli(); resp.GetExpiresAtMs() != want {
-		c.t.Errorf("dated %v, for %v: expires at %d, want %d", writeTime(resp), d, resp.GetExpiresAtMs(), want)
+		c.t.Errorf("timestamp %v, TTL %v: expires at %d, want %d", writeTime(resp), d, resp.GetExpiresAtMs(), want)
 	}
 	return resp
 }
@@ -163,7 +163,7 @@ func expiresEverywhere(c *cluster) {
 		}
 		resp := c.put(at, &pb.PutRequest{Bucket: "expiry", Key: k, Value: []byte("v"), Context: got.GetContext(), Ttl: ttl(time.Millisecond), Options: allOwners()})
 		if resp.GetVersions() != 1 {
-			c.t.Errorf("%d versions: the context does not cover what has expired", resp.GetVersions())
+			c.t.Errorf("%d versions: the context does not cover the expired version", resp.GetVersions())
 		}
 		c.waitExpired(resp)
 	}
@@ -185,7 +185,7 @@ func siblingExpires(c *cluster) {
 	c.put(0, &pb.PutRequest{Key: k, Value: []byte("stays"), Options: allOwners()})
 	written := c.putWithTTL(1, time.Millisecond, &pb.PutRequest{Key: k, Value: []byte("goes")})
 	if written.GetVersions() != 2 || len(written.GetContext()) != 0 {
-		c.t.Errorf("beside another: %v", written)
+		c.t.Errorf("write that creates a sibling: %v", written)
 	}
 	c.waitExpired(written)
 	got := c.want(2, "", k, "stays")
@@ -298,7 +298,7 @@ func bucketExpiry(c *cluster) {
 	lives("no more", 4, 0, nil)
 	alter(nil, 0)
 	_, err := c.Admin(0).CreateBucket(ctx, &pb.CreateBucketRequest{Bucket: &pb.Bucket{Name: bucket, TtlMs: 1}})
-	wantReason(c.t, "a bucket that is there with another time to live", err, pb.Reason_REASON_BUCKET_EXISTS)
+	wantReason(c.t, "an existing bucket with a different TTL", err, pb.Reason_REASON_BUCKET_EXISTS)
 }
 
 // An invalid TTL is rejected, and nothing is written.

@@ -25,7 +25,7 @@ func TestPartitionBetweenTwoNodes(t *testing.T) {
 	c.put(a, &pb.PutRequest{Key: k, Value: []byte("before"), Options: &pb.WriteOptions{W: all}})
 	c.CutBoth(a, gone)
 	probes := []*pb.ItemKey{k}
-	c.Eventually("writes go round the other side of the cut", func() bool {
+	c.Eventually("writes bypass the unreachable owner", func() bool {
 		probe := key("cut", numbered("probe", len(probes)))
 		probes = append(probes, probe)
 		resp, err := c.tryPut(a, &pb.PutRequest{Key: probe, Value: []byte("x"), Options: &pb.WriteOptions{Explain: true}})
@@ -38,13 +38,13 @@ func TestPartitionBetweenTwoNodes(t *testing.T) {
 			t.Errorf("%d acknowledged, want 3", resp.GetAcknowledged())
 		}
 		if x := resp.GetExplain(); x.GetCoordinator() == c.Name(a) && c.traceOf(x, gone, "write") != nil {
-			t.Errorf("a write was sent over the cut: %v", x)
+			t.Errorf("a write was sent across the partition: %v", x)
 		}
 	}
 	for _, by := range append(slices.Clone(others), owners[1]) {
 		for _, of := range []int{a, gone} {
 			if l := c.Liveness(of, by); l == pb.Liveness_LIVENESS_DEAD {
-				t.Errorf("%s takes %s for dead", c.Name(by), c.Name(of))
+				t.Errorf("%s considers %s dead", c.Name(by), c.Name(of))
 			}
 		}
 	}
@@ -89,7 +89,7 @@ func TestHintBudgetExhausted(t *testing.T) {
 	c.crashAndWaitDead(owners[2])
 	_, err := c.tryPut(owners[0], &pb.PutRequest{Key: k("all"), Value: []byte("x"), Options: &pb.WriteOptions{W: all}})
 	if reason := reasonOf(err); reason != "OUTCOME_UNKNOWN" && reason != "QUORUM_UNAVAILABLE" {
-		t.Errorf("a write that needs a stand-in: %v (reason %q)", err, reason)
+		t.Errorf("a write that needs a fallback: %v (reason %q)", err, reason)
 	}
 	sloppy := c.put(owners[0], &pb.PutRequest{Key: k("sloppy"), Value: []byte("sloppy")})
 	strict := c.put(owners[0], &pb.PutRequest{
@@ -100,7 +100,7 @@ func TestHintBudgetExhausted(t *testing.T) {
 			t.Errorf("%d acknowledged, %d of fallbacks; want the two owners", resp.GetAcknowledged(), resp.GetFallbacks())
 		}
 	}
-	c.Eventually("the debts are on record", func() bool { return c.hints(owners[0]) >= 2 })
+	c.Eventually("the hints are stored", func() bool { return c.hints(owners[0]) >= 2 })
 	c.startAndWaitReady(owners[2])
 	c.waitHintsDrained()
 	c.checkDisks(k("sloppy"), k("strict"))

@@ -215,7 +215,7 @@ func sendLengthPrefix(t testing.TB, addr, method string, size uint32) codes.Code
 	for {
 		frame, err := framer.ReadFrame()
 		if err != nil {
-			t.Fatalf("%s: no answer to a claim of %d bytes: %v", method, size, err)
+			t.Fatalf("%s: no response to a length prefix of %d bytes: %v", method, size, err)
 		}
 		if f, ok := frame.(*http2.MetaHeadersFrame); ok && f.StreamEnded() {
 			for _, field := range f.Fields {

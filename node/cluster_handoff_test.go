@@ -56,7 +56,7 @@ const lateHintWindow = 3500 * time.Millisecond
 func (c *cluster) waitHintsQuiescent() {
 	c.t.Helper()
 	since := time.Now()
-	c.Eventually("no hints come any more", func() bool {
+	c.Eventually("no new hints appear", func() bool {
 		for i := range c.Size() {
 			if c.Node(i) != nil && c.hints(i) != 0 {
 				since = time.Now()
@@ -68,7 +68,7 @@ func (c *cluster) waitHintsQuiescent() {
 
 func (c *cluster) waitHintsDrained() {
 	c.t.Helper()
-	c.Eventually("all hints are handed over", func() bool {
+	c.Eventually("all hints are delivered", func() bool {
 		for i := range c.Size() {
 			if c.Node(i) != nil && c.hints(i) != 0 {
 				return false
@@ -170,11 +170,11 @@ func TestHandoffOfOneOwner(t *testing.T) {
 		t.Errorf("explain: %v", x)
 	}
 	if m := c.traceOf(x, fallback, "write"); !m.GetFallback() || m.GetHintFor() != c.Name(gone) || m.GetOutcome() != "ok" || m.GetAnsweredUs() == 0 {
-		t.Errorf("the fallback's part: %v", m)
+		t.Errorf("the fallback's trace: %v", m)
 	}
 	for _, owner := range []int{a, b} {
 		if m := c.traceOf(x, owner, "write"); m == nil || m.GetFallback() || m.GetHintFor() != "" || m.GetOutcome() != "ok" || len(m.GetVersions()) != 1 {
-			t.Errorf("an owner's part: %v", m)
+			t.Errorf("an owner's trace: %v", m)
 		}
 	}
 	if m := c.traceOf(x, gone, "write"); m != nil {
@@ -197,14 +197,14 @@ func TestHandoffOfOneOwner(t *testing.T) {
 	c.startAndWaitReady(gone)
 	got = c.get(a, &pb.GetRequest{Key: k, Options: &pb.ReadOptions{R: all, Explain: true}})
 	if !slices.Equal(valuesOf(got.GetVersions()), []string{"kept"}) || got.GetFallbacks() != 0 {
-		t.Errorf("a read that meets the owner that was away: %v", got)
+		t.Errorf("a read that includes the restarted owner: %v", got)
 	}
 	repaired := slices.IndexFunc(got.GetExplain().GetReplicas(), func(m *pb.ReplicaTrace) bool {
 		return m.GetNode() == c.Name(gone) && m.GetRepaired()
 	})
 	back := c.traceOf(got.GetExplain(), gone, "write-back")
 	if repaired < 0 || back == nil {
-		t.Errorf("the read did not mend the owner: %v", got.GetExplain())
+		t.Errorf("the read did not repair the owner: %v", got.GetExplain())
 	}
 	c.startAndWaitReady(fallback)
 	c.waitHintsDrained()
@@ -257,7 +257,7 @@ func TestHandoffOfAllOwners(t *testing.T) {
 	hinted := map[string]bool{}
 	for _, m := range put.GetExplain().GetReplicas() {
 		if !m.GetFallback() || m.GetHintFor() == "" || hinted[m.GetHintFor()] {
-			t.Errorf("each stands in for another owner: %v", put.GetExplain())
+			t.Errorf("want each fallback to replace a different owner: %v", put.GetExplain())
 		}
 		hinted[m.GetHintFor()] = true
 	}

@@ -16,7 +16,7 @@ import (
 func TestReadyzSettled(t *testing.T) {
 	c := newParallelCluster(t, testcluster.Options{Nodes: 3, Configure: func(_ int, cfg *config.Config) { cfg.HintRate = 100 << 10 }})
 	if code, said := c.httpGet(1, "/readyz?settled"); code != http.StatusOK {
-		t.Errorf("a node that has missed nothing says %d, %s", code, said)
+		t.Errorf("/readyz?settled without pending hints: %d, %s", code, said)
 	}
 	c.Stop(1)
 	for i := range 8 {
@@ -26,16 +26,16 @@ func TestReadyzSettled(t *testing.T) {
 	c.WaitReady()
 	code, said := c.httpGet(1, "/readyz?settled")
 	if code != http.StatusServiceUnavailable || !strings.Contains(said, "still holds") {
-		t.Errorf("while others keep writes for it, it says %d, %s", code, said)
+		t.Errorf("/readyz?settled with pending hints: %d, %s", code, said)
 	}
 	if code, said := c.httpGet(1, "/readyz"); code != http.StatusOK {
-		t.Errorf("it takes requests, and says %d, %s", code, said)
+		t.Errorf("/readyz with pending hints: %d, %s", code, said)
 	}
 	c.Eventually("it is settled", func() bool { code, _ := c.httpGet(1, "/readyz?settled"); return code == http.StatusOK })
 	s, _ := c.status(1, &pb.StatusRequest{})
 	for _, n := range s.GetNodes() {
 		if n.GetHintsWaiting() > 0 {
-			t.Errorf("it is settled, and %d hints wait for %s", n.GetHintsWaiting(), n.GetName())
+			t.Errorf("/readyz?settled succeeded with %d hints pending for %s", n.GetHintsWaiting(), n.GetName())
 		}
 	}
 }

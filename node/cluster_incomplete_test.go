@@ -34,14 +34,14 @@ func TestReadAtOneSkipsIncompleteOwner(t *testing.T) {
 	genesis := c.Node(0).Ring()
 	joint, err := genesis.Begin(c.reweightLayout(genesis.Base, c.ID(late)))
 	c.propagateEpoch(0, joint, err)
-	c.Eventually("nothing stands in the way of the commit", func() bool { return len(c.Node(0).RebalanceBlockers(t.Context())) == 0 })
+	c.Eventually("nothing blocks the commit", func() bool { return len(c.Node(0).RebalanceBlockers(t.Context())) == 0 })
 	e, err := joint.Commit()
 	c.propagateEpoch(0, e, err)
 
 	var k *pb.ItemKey // an item that the slow node owns but has not yet streamed
 	for i := 0; k == nil; i++ {
 		if i == items {
-			t.Fatal("the new owner lacks nothing: this test shows nothing")
+			t.Fatal("test setup: the new owner already has every item")
 		}
 		partition := fmt.Append(nil, i)
 		token := ring.TokenOf(bucket, partition)
@@ -56,7 +56,7 @@ func TestReadAtOneSkipsIncompleteOwner(t *testing.T) {
 	}
 	own := c.localReadRequest(late, "default", k)
 	if _, ok := c.localRead(late, own); !ok {
-		t.Error("the new owner does not answer a client that compares a majority")
+		t.Error("the new owner rejected a client-coordinated quorum read")
 	}
 	c.wantLocalReadRejected(late, own, "that asks no other owner", func(r *pb.OwnRequest) { r.R, r.Owners = one, 1 })
 	if got := c.get(late, &pb.GetRequest{Key: k, Options: ofOne}); !slices.Equal(valuesOf(got.GetVersions()), []string{value}) {
@@ -65,7 +65,7 @@ func TestReadAtOneSkipsIncompleteOwner(t *testing.T) {
 
 	item := causal.ItemKey{Bucket: bucket, Partition: k.GetPartitionKey()}
 	if read, scan, err := c.Node(0).PeerReportsIncomplete(t.Context(), c.ID(late), item); err != nil || !read || !scan {
-		t.Errorf("the new owner tells another node that it is incomplete: in a read %t, in a range %t; %v", read, scan, err)
+		t.Errorf("the new owner reports itself incomplete: read %t, range read %t; %v", read, scan, err)
 	}
 	for _, owner := range e.Owners(e.PartitionOf(ring.TokenOf(bucket, item.Partition)), 3) {
 		c.Eventually("no other owner says that it is incomplete", func() bool {

@@ -25,7 +25,7 @@ func (c *cluster) deliverEpoch(e *ring.Epoch, nodes ...int) {
 		err := c.Node(i).DeliverEpoch(ctx, e)
 		cancel()
 		if err != nil {
-			c.t.Fatalf("%s hears of epoch %d: %v", c.Name(i), e.Number, err)
+			c.t.Fatalf("%s: deliver epoch %d: %v", c.Name(i), e.Number, err)
 		}
 	}
 }

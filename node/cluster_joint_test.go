@@ -41,7 +41,7 @@ func TestNodesLearnEpochsFromRequests(t *testing.T) {
 			})
 			for _, i := range append(base, next...) {
 				if have := cl.Node(i).Ring().Number; have != joint.Number {
-					t.Errorf("%s has served at epoch %d and has %d", cl.Name(i), joint.Number, have)
+					t.Errorf("%s served a request of epoch %d but is at epoch %d", cl.Name(i), joint.Number, have)
 				}
 			}
 			for i := range cl.Size() {
@@ -51,7 +51,7 @@ func TestNodesLearnEpochsFromRequests(t *testing.T) {
 			for _, i := range append(base, next...) {
 				cl.Start(i) // no peer is up, so the ring must come from its disk
 				if have := cl.Node(i).Ring(); have == nil || have.Number != joint.Number {
-					t.Errorf("%s does not remember the epoch that it has served at", cl.Name(i))
+					t.Errorf("%s did not persist the epoch at which it served", cl.Name(i))
 				}
 				cl.Stop(i)
 			}
@@ -68,9 +68,9 @@ func TestRequestsDuringRebalance(t *testing.T) {
 		cut int
 		end func(*ring.Epoch) (*ring.Epoch, error)
 	}{
-		"committed":                {1, (*ring.Epoch).Commit},
-		"given up":                 {1, (*ring.Epoch).Abort},
-		"committed, and a cut too": {2, (*ring.Epoch).Commit},
+		"committed":               {1, (*ring.Epoch).Commit},
+		"aborted":                 {1, (*ring.Epoch).Abort},
+		"committed, with a split": {2, (*ring.Epoch).Commit},
 	} {
 		t.Run(name, func(t *testing.T) {
 			c := newParallelCluster(t, testcluster.Options{ManualMoves: true, Configure: fewPartitions})
@@ -114,7 +114,7 @@ func TestRequestsDuringRebalance(t *testing.T) {
 			}
 			c.wantQuorumOnAllNodes("after", since)
 			c.startAndWaitReady(down)
-			c.Eventually("all nodes have the epoch that ended the move", func() bool {
+			c.Eventually("all nodes have the epoch that ended the rebalance", func() bool {
 				return !slices.ContainsFunc(c.alive(), func(i int) bool { return c.Node(i).Ring().Number != ended.Number })
 			})
 			c.wantQuorumOnAllNodes("after", since)
@@ -130,7 +130,7 @@ func TestRequestsDuringRebalance(t *testing.T) {
 // the hint, without waiting for the old owner.
 func TestHintsFollowRebalance(t *testing.T) {
 	long.Test(t)
-	for name, back := range map[string]bool{"the owner of the past stays away": false, "it comes back": true} {
+	for name, back := range map[string]bool{"former owner stays down": false, "former owner returns": true} {
 		t.Run(name, func(t *testing.T) {
 			const gone = 4
 			c := newParallelCluster(t, testcluster.Options{ManualMoves: true, Configure: func(i int, cfg *config.Config) {
@@ -144,7 +144,7 @@ func TestHintsFollowRebalance(t *testing.T) {
 			for i, k := range keys {
 				resp := c.put(i%4, &pb.PutRequest{Key: k, Value: []byte("v"), Options: &pb.WriteOptions{W: all}})
 				if resp.GetFallbacks() != 1 {
-					t.Fatalf("%q has %d stand-ins", k.GetPartitionKey(), resp.GetFallbacks())
+					t.Fatalf("%q was written to %d fallbacks, want 1", k.GetPartitionKey(), resp.GetFallbacks())
 				}
 			}
 			if c.hints(0) < len(keys) {
@@ -255,24 +255,24 @@ func TestStaleEpochHintsAreRejected(t *testing.T) {
 		return base[len(base)-1]
 	}
 	if err := send(owner(moves), 0, moves); err != nil {
-		t.Errorf("before the move: %v", err)
+		t.Errorf("before the rebalance: %v", err)
 	}
 	c.deliverEpoch(joint, c.alive()...)
 	_, next := c.jointOwners(joint, bucket, moves)
 	for _, to := range append(next, owner(moves)) {
 		if stale, ok := errors.AsType[*coordinator.StaleEpochError](send(to, 0, moves)); !ok ||
 			stale.Epoch != joint.Number || stale.Node != c.ID(to) {
-			t.Errorf("a hint of before the move to %s: %v", c.Name(to), stale)
+			t.Errorf("hint with the old epoch, sent to %s: %v", c.Name(to), stale)
 		}
 		if err := send(to, joint.Number, moves); err != nil {
-			t.Errorf("a hint of the move to %s: %v", c.Name(to), err)
+			t.Errorf("hint with the joint epoch, sent to %s: %v", c.Name(to), err)
 		}
 	}
 	if err := send(owner(stays), 0, stays); err != nil {
-		t.Errorf("a hint of before the move, of what stays: %v", err)
+		t.Errorf("hint with the old epoch for an unmoved partition: %v", err)
 	}
 	if err := send(owner(stays), 99, stays); err == nil || !strings.Contains(err.Error(), "is still at epoch 1") {
-		t.Errorf("a hint of an epoch that there is not: %v", err)
+		t.Errorf("hint with a nonexistent epoch: %v", err)
 	}
 	if err := send(owner(stays), joint.Number, stays); err != nil {
 		t.Errorf("afterwards: %v", err)
@@ -307,7 +307,7 @@ func TestWatermarkRoundsWaitForRebalance(t *testing.T) {
 	// Rounds that were in flight when the rebalance began may finish, but must not advance a low
 	// watermark.
 	if now := c.metricSum("round_partitions_total"); floors() != before || now > raised+2*roundPartitions {
-		t.Errorf("floors rose from %v to %v in a move; %v partitions had rounds", before, floors(), now-raised)
+		t.Errorf("low watermark went from %v to %v during a rebalance; %v partitions had rounds", before, floors(), now-raised)
 	}
 	aborted, err := joint.Abort()
 	if err != nil {
@@ -315,12 +315,12 @@ func TestWatermarkRoundsWaitForRebalance(t *testing.T) {
 	}
 	c.deliverEpoch(aborted, c.alive()...)
 	raised = c.metricSum("round_partitions_total")
-	c.Eventually("rounds go on", func() bool {
+	c.Eventually("watermark rounds resume", func() bool {
 		return c.metricSum("round_partitions_total") >= raised+4*roundPartitions && floors() > before
 	})
 	c.crashAndWaitDead(4)
 	raised = c.metricSum("round_partitions_total") // counts only the running nodes
-	c.Eventually("rounds go on where n5 is no guardian", func() bool {
+	c.Eventually("rounds continue where n5 is not an eligible coordinator", func() bool {
 		return c.metricSum("round_partitions_total") >= raised+2*roundPartitions
 	})
 }

@@ -75,7 +75,7 @@ func TestKeyRotation(t *testing.T) {
 	}
 	must(t, rotate())
 	if err := rotate(); status.Code(err) != codes.FailedPrecondition {
-		t.Errorf("a change of keys during another: %v", err)
+		t.Errorf("key rotation during another rotation: %v", err)
 	}
 	uses(2, 1, 0, 1)
 	later(10 * time.Minute) // the first key is no longer accepted

@@ -63,7 +63,7 @@ func TestLagNamesTheStoppedNode(t *testing.T) {
 		cfg.RepairInterval, cfg.LagWarn = time.Second, 100*time.Millisecond
 	}})
 	const stopped = 3
-	c.Eventually("every node tells its lag", func() bool {
+	c.Eventually("every node reports its lag", func() bool {
 		_, nodes := c.status(0, &pb.StatusRequest{})
 		exchange := 0 // only one owner of each pair initiates anti-entropy
 		for i := range c.Size() {
@@ -78,7 +78,7 @@ func TestLagNamesTheStoppedNode(t *testing.T) {
 		return exchange >= c.Size()-1
 	})
 	if _, nodes := c.status(0, &pb.StatusRequest{Local: true}); nodes[c.Name(0)].GetLag() == nil || nodes[c.Name(1)].GetLag() != nil {
-		t.Errorf("by itself a node tells its own lag alone: %v", nodes)
+		t.Errorf("a local status must include only the node's own lag: %v", nodes)
 	}
 	c.Stop(stopped)
 	for i := range c.Size() {
@@ -117,13 +117,13 @@ func (c *cluster) checkLagReasons(at, stopped int) {
 	c.Eventually("that node is the reason for each partition", func() bool {
 		all, nodes := c.status(at, &pb.StatusRequest{Partitions: true})
 		if !slices.IsSortedFunc(all.GetLags(), func(a, b *pb.PartitionLag) int { return cmp.Compare(b.GetAgeMs(), a.GetAgeMs()) }) {
-			c.t.Errorf("the worst is not the first: %v", all.GetLags())
+			c.t.Errorf("lags are not sorted worst first: %v", all.GetLags())
 		}
 		return len(all.GetLags()) == int(nodes[c.Name(at)].GetPartitions()) &&
 			!slices.ContainsFunc(all.GetLags(), func(p *pb.PartitionLag) bool { return !strings.Contains(p.GetReason(), c.Name(stopped)) })
 	})
 	// Poll, because a watermark round may be in flight.
-	c.Eventually("by itself it knows the reason of those that it leads", func() bool {
+	c.Eventually("the local status has a reason for the partitions that the node leads", func() bool {
 		leads := 0
 		own, nodes := c.status(at, &pb.StatusRequest{Partitions: true, Local: true})
 		for _, p := range own.GetLags() {
@@ -134,7 +134,7 @@ func (c *cluster) checkLagReasons(at, stopped int) {
 		lag := nodes[c.Name(at)].GetLag()
 		return leads > 0 && leads < len(own.GetLags()) && int(lag.GetSetbackPartitions()) == leads && strings.Contains(lag.GetSetback(), c.Name(stopped))
 	})
-	c.Eventually("/readyz says so", func() bool {
+	c.Eventually("/readyz names the stopped node", func() bool {
 		code, body := c.probe(at)
 		return code == http.StatusOK && strings.HasPrefix(body, "ready\nyellow: the replicas of partition ") && strings.Contains(body, c.Name(stopped)+" did not take part in the anti-entropy watermark round")
 	})

@@ -39,7 +39,7 @@ func (c *cluster) mustVote(at int, item causal.ItemKey, from uint64, m register.
 	must(c.t, err)
 	must(c.t, commit.Wait(c.t.Context()))
 	if !a.Granted {
-		c.t.Fatalf("%s votes %v", c.Name(at), a)
+		c.t.Fatalf("%s did not grant the vote: %v", c.Name(at), a)
 	}
 }
 
@@ -80,7 +80,7 @@ func TestRestoreLinearizableBucket(t *testing.T) {
 		Dot: causal.Dot{Actor: 9, HLC: now}, RequestID: causal.RequestID(requestID()), Value: []byte("finished"),
 		Paxos: &causal.PaxosMeta{Ballot: b},
 	}}}})
-	c.Eventually("a node that is no owner finishes it", func() bool {
+	c.Eventually("a non-owner completes the proposal", func() bool {
 		got, err := c.Node(others[0]).ReadLinearizable(t.Context(), coordinator.GetRequest{Item: left, Group: 3})
 		must(t, err)
 		return len(got.State.Versions) == 1
@@ -116,7 +116,7 @@ func (c *cluster) checkWritesAfterRestore(bucket string, resent *pb.ChangeReques
 	stale := put("stale")
 	stale.Fence, stale.RequestId = 999, requestID()
 	if resp, err := c.tryChange(1, stale); err != nil || resp.GetRefused() != pb.Reason_REASON_STALE_TOKEN {
-		c.t.Errorf("a lease that was over before the restore: %v, %v", resp, err)
+		c.t.Errorf("fencing token that was stale before the restore: %v, %v", resp, err)
 	}
 	next := put("next")
 	next.Condition = &pb.Condition{Is: &pb.Condition_Value{Value: []byte("k0001")}}

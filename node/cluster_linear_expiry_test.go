@@ -40,7 +40,7 @@ func TestLinearizableBucketExpiry(t *testing.T) {
 	req := linearizablePut("line", "refused", "new")
 	req.Condition = &pb.Condition{Is: &pb.Condition_Present{Present: true}}
 	if resp, err := c.tryChange(0, req); err != nil || resp.GetRefused() != pb.Reason_REASON_PRECONDITION_FAILED || resp.GetPresent() != nil {
-		t.Errorf("what has expired counts as present: %v, %v", resp, err)
+		t.Errorf("an expired item counts as present: %v, %v", resp, err)
 	}
 	c.wantLatest(behind, "line", "refused")
 

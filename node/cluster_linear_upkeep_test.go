@@ -88,8 +88,8 @@ func TestLinearizableBucketMaintenance(t *testing.T) {
 	c.corruptItems(1, id, key(c.keys[0], ""), key(c.keys[1], ""))
 	c.startAndWaitReady(1)
 	c.add("when it is back, with damaged records")
-	c.Eventually("these are mended", func() bool { return c.scrubMetric(1, "mended_total") == 2 && c.scrubMetric(1, "waiting") == 0 })
-	c.Eventually("all copies are alike", func() bool { return c.countDifferences(c.alive()) == 0 })
+	c.Eventually("the corrupt records are repaired", func() bool { return c.scrubMetric(1, "mended_total") == 2 && c.scrubMetric(1, "waiting") == 0 })
+	c.Eventually("all replicas are equal", func() bool { return c.countDifferences(c.alive()) == 0 })
 	c.add("then")
 
 	c.apply(2, c.cluster.change(pb.RingChange_KIND_LEAVE, 0), &pb.RingChange{Kind: pb.RingChange_KIND_REPLICAS, Bucket: "line", N: 3})

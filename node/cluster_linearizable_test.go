@@ -45,7 +45,7 @@ func TestLinearizableWrites(t *testing.T) {
 				mu.Lock()
 				number := string(got.State.Versions[0].Value)
 				if !got.IsDuplicate && left[number] {
-					t.Errorf("two additions have left %s", number)
+					t.Errorf("two increments returned %s", number)
 				}
 				left[number] = left[number] || !got.IsDuplicate
 				added++

@@ -24,5 +24,5 @@ func TestNewBucketsAreKnownEverywhere(t *testing.T) {
 		}
 	}
 	_, err := c.tryPut(3, &pb.PutRequest{Bucket: "nobody's", Key: key("k", ""), RequestId: requestID()})
-	wantReason(t, "a bucket that nobody made", err, pb.Reason_REASON_UNKNOWN_BUCKET)
+	wantReason(t, "a nonexistent bucket", err, pb.Reason_REASON_UNKNOWN_BUCKET)
 }

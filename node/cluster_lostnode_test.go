@@ -52,7 +52,7 @@ func TestRemoveLostNode(t *testing.T) {
 				plan, err := c.Admin(0).PlanChanges(t.Context(), &pb.PlanChangesRequest{})
 				return err == nil && advised(plan.GetWarnings())
 			})
-			c.Eventually("the move begins", func() bool {
+			c.Eventually("the rebalance begins", func() bool {
 				_, err := c.Admin(0).ApplyChanges(t.Context(), &pb.ApplyChangesRequest{})
 				return err == nil || c.Node(0).Ring().Number > 0
 			})

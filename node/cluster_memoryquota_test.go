@@ -73,7 +73,7 @@ func TestLargeRequestsWaitForMemoryQuota(t *testing.T) {
 		for what, call := range calls {
 			ctx, cancel := context.WithTimeout(t.Context(), callTimeout)
 			if err := call(ctx, i); err != nil {
-				t.Errorf("%s when there is room again: %v", what, err)
+				t.Errorf("%s after the quota was released: %v", what, err)
 			}
 			cancel()
 		}

@@ -32,7 +32,7 @@ func TestQueries(t *testing.T) {
 			c.checkScan(rng, oracle)
 		})
 	}
-	check("whole")
+	check("healthy")
 	t.Run("tokens", func(t *testing.T) { pageTokens(c.forSubtest(t)) })
 	if testing.Short() {
 		return // the rest waits for the failure detector
@@ -52,9 +52,9 @@ func TestQueries(t *testing.T) {
 	}
 	c.Start(2) // hinted handoff runs concurrently with the queries
 	c.Eventually("the node serves again", func() bool { return c.reasonNotReady(2) == "" })
-	check("a node just back")
+	check("a node just restarted")
 	c.waitHintsDrained()
-	check("whole again")
+	check("healthy again")
 }
 
 // fillForQueries writes several partitions and deletes about a third of the items. It returns the
@@ -251,7 +251,7 @@ func pageTokens(c *cluster) {
 		if err == nil {
 			_, err = stream.Recv()
 		}
-		wantReason(c.t, "a scan with a token that is none of its own", err, pb.Reason_REASON_INVALID_PAGE_TOKEN)
+		wantReason(c.t, "a scan with an invalid resume token", err, pb.Reason_REASON_INVALID_PAGE_TOKEN)
 	}
 	_, err = query(func(q *pb.QueryRequest) { q.Limit = 10_001 })
 	wantReason(c.t, "a page of 10,001 items", err, pb.Reason_REASON_INVALID_ARGUMENT)

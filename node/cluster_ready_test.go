@@ -33,7 +33,7 @@ func TestForwardToAStartingNode(t *testing.T) {
 			}
 		}
 	}
-	t.Error("no put was refused while the owner waited for others: what became of them is unknown")
+	t.Error("no put was definitely rejected while the owner waited for its peers")
 }
 
 // putWithShortTimeout sends a put whose timeout is shorter than a starting node's wait for its peers.

@@ -20,7 +20,7 @@ func (c *cluster) crashPermanently(nodes ...int) {
 	for _, i := range nodes {
 		c.Crash(i)
 	}
-	c.Eventually("they are dead to all", func() bool {
+	c.Eventually("all nodes consider the crashed nodes dead", func() bool {
 		for _, by := range c.alive() {
 			for _, i := range nodes {
 				if c.Liveness(i, by) != pb.Liveness_LIVENESS_DEAD {
@@ -48,14 +48,14 @@ func TestSkip(t *testing.T) {
 		return err
 	}
 	c.crashPermanently(3)
-	wantReason(t, "nothing moves", skip(3), pb.Reason_REASON_RING_CHANGE)
+	wantReason(t, "skip without a rebalance", skip(3), pb.Reason_REASON_RING_CHANGE)
 	if err := c.stage(1, c.change(pb.RingChange_KIND_REMOVE, 3)); err != nil {
 		t.Fatal(err)
 	}
 	if _, err := c.Admin(1).ApplyChanges(ctx, &pb.ApplyChangesRequest{}); err != nil {
 		t.Fatal(err)
 	}
-	c.Eventually("the move waits for the dead node alone", func() bool {
+	c.Eventually("the rebalance waits only for the dead node", func() bool {
 		r, err := c.Admin(0).DescribeRing(ctx, &pb.DescribeRingRequest{})
 		if err != nil || len(r.GetWaiting()) == 0 {
 			return false
@@ -64,7 +64,7 @@ func TestSkip(t *testing.T) {
 			return m.GetName() != "n4" && (m.GetProgress().GetRanges() == 0 || m.GetProgress().GetRangesDone() < m.GetProgress().GetRanges())
 		})
 	})
-	wantReason(t, "one that stays", skip(2), pb.Reason_REASON_RING_CHANGE)
+	wantReason(t, "skip of a remaining member", skip(2), pb.Reason_REASON_RING_CHANGE)
 	if err := skip(3); err != nil {
 		t.Fatal(err)
 	}
@@ -89,14 +89,14 @@ func TestSkipWhileAnotherRebuilds(t *testing.T) {
 	putBack := c.SnapshotDisk(1)
 	c.startAndWaitReady(1)
 	put("new")
-	c.Eventually("the others have heard of n2's clock", func() bool {
+	c.Eventually("the peers have recorded n2's clock bound", func() bool {
 		return !slices.ContainsFunc([]int{0, 2, 4}, func(i int) bool { return !c.Node(i).KnowsClockBoundOf(c.Node(1)) })
 	})
 	c.Stop(1)
 	c.crashPermanently(3)
 	putBack()
 	c.Start(1)
-	c.Eventually("n2 finds its disk to be old", func() bool {
+	c.Eventually("n2 detects the disk rollback", func() bool {
 		return strings.Contains(c.Log(1), "disk rollback detected")
 	})
 	ctx, cancel := context.WithTimeout(context.Background(), 2*time.Minute)
@@ -107,7 +107,7 @@ func TestSkipWhileAnotherRebuilds(t *testing.T) {
 	if _, err := c.Admin(0).ApplyChanges(ctx, &pb.ApplyChangesRequest{}); err != nil {
 		t.Fatal(err)
 	}
-	c.Eventually("the move is known to all", func() bool {
+	c.Eventually("all nodes know of the rebalance", func() bool {
 		return !slices.ContainsFunc(c.alive(), func(i int) bool { return !c.Node(i).Ring().Joint() })
 	})
 	if _, err := c.Admin(0).SkipNodes(ctx, &pb.SkipNodesRequest{Nodes: []string{c.Name(3)}, AcceptLoss: true}); err != nil {
@@ -131,10 +131,10 @@ func TestRunningNodeDeclaredDead(t *testing.T) {
 	select {
 	case <-c.Node(2).Done():
 	case <-time.After(time.Minute):
-		t.Fatal("it goes on")
+		t.Fatal("the node is still running")
 	}
 	if err := c.Node(2).Err(); err == nil || errors.Is(err, node.ErrDeparted) {
-		t.Errorf("it has stopped with %v, and did not leave", err)
+		t.Errorf("the node stopped with %v, want an error other than ErrDeparted", err)
 	}
 }
 
@@ -201,12 +201,12 @@ func TestRecover(t *testing.T) {
 	check()
 	c.put(0, &pb.PutRequest{Key: key("new", ""), Value: []byte("v"), Options: &pb.WriteOptions{W: replicas(2), Mode: pb.QuorumMode_QUORUM_MODE_STRICT}})
 	c.Start(2)
-	c.Eventually("who comes back is refused", func() bool {
+	c.Eventually("the returning node is rejected", func() bool {
 		st, err := c.Status(2)
 		return err == nil && st.GetEpoch() == 0
 	})
 	check()
 	if c.Node(0).Ring().Number != 2 || c.Node(2).Ring().Number != 0 {
-		t.Error("the two have merged")
+		t.Error("the lost node rejoined the recovered cluster")
 	}
 }

@@ -82,7 +82,7 @@ func TestReplicasAreRepairedWithoutReads(t *testing.T) {
 		t.Fatalf("only %d copies were lost", len(lost))
 	}
 	// A busy machine delays repair rounds.
-	c.EventuallyWithin(3*time.Minute, "what was lost is mended", func() bool {
+	c.EventuallyWithin(3*time.Minute, "the lost items are repaired", func() bool {
 		return !slices.ContainsFunc(lost, func(l copied) bool {
 			state, err := c.Node(l.on).Store().Get(context.Background(), l.key)
 			return err != nil || len(state.Versions) == 0
@@ -90,13 +90,13 @@ func TestReplicasAreRepairedWithoutReads(t *testing.T) {
 	})
 	again := func() {
 		exchanges := c.repairMetricSum("exchanges_total")
-		c.Eventually("everybody has compared again", func() bool { return c.repairMetricSum("exchanges_total") >= exchanges+30 })
+		c.Eventually("anti-entropy has run again", func() bool { return c.repairMetricSum("exchanges_total") >= exchanges+30 })
 	}
 	again() // wait out the anti-entropy sessions that began before the last repair
 	settled := c.repairMetricSum("partitions_differed_total")
 	again()
 	if now := c.repairMetricSum("partitions_differed_total"); now != settled {
-		t.Errorf("%d partitions differed before, %d after all was mended", settled, now)
+		t.Errorf("%d partitions differed before, %d after the repair", settled, now)
 	}
 	if n := c.repairMetricSum("items_refused_total"); n != 0 {
 		t.Errorf("%d items were refused", n)

@@ -22,7 +22,7 @@ func contextOfARepeatedPut(c *cluster) {
 	mine := &pb.PutRequest{Key: k, Value: []byte("mine"), RequestId: id[:], Options: everywhere}
 	c.put(0, mine)
 	if again := c.put(1, mine); !again.GetRepeated() || len(again.GetContext()) == 0 {
-		c.t.Errorf("a retry of a put that is still there, and alone, has its context: %v", again)
+		c.t.Errorf("a retried put that is still the only version must return its context: %v", again)
 	}
 	got := c.want(1, "", k, "mine")
 	c.put(2, &pb.PutRequest{Key: k, Value: []byte("theirs"), Context: got.GetContext(), Options: everywhere})

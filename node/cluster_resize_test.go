@@ -126,7 +126,7 @@ func TestResizeBucket(t *testing.T) {
 		}
 	}
 	wantReason(t, "more replicas than nodes", c.tryApply(replicationChange("carts", 6)), pb.Reason_REASON_RING_CHANGE)
-	wantReason(t, "a bucket that is none", c.stage(0, replicationChange("none", 2)), pb.Reason_REASON_UNKNOWN_BUCKET)
+	wantReason(t, "an unknown bucket", c.stage(0, replicationChange("none", 2)), pb.Reason_REASON_UNKNOWN_BUCKET)
 	for _, n := range []int{5, 2} {
 		c.apply(n%5, replicationChange("carts", uint32(n)))
 		check(n)
@@ -173,7 +173,7 @@ func TestResizeByDatacenter(t *testing.T) {
 		return change
 	}
 	wantReason(t, "more than there are nodes", c.tryApply(by(5, 4, 1)), pb.Reason_REASON_RING_CHANGE)
-	wantReason(t, "another sum", c.tryApply(by(4, 3, 2)), pb.Reason_REASON_RING_CHANGE)
+	wantReason(t, "N differs from the sum over datacenters", c.tryApply(by(4, 3, 2)), pb.Reason_REASON_RING_CHANGE)
 	for _, want := range []struct{ eu, us int }{{3, 2}, {0, 3}, {}} {
 		n, change := want.eu+want.us, by(0, uint32(want.eu), uint32(want.us))
 		if n == 0 {
@@ -209,7 +209,7 @@ func TestResizeKeepsWatermarks(t *testing.T) {
 	for i := range 40 {
 		c.put(i%c.Size(), &pb.PutRequest{Key: key(fmt.Sprint("item-", i), ""), Value: []byte("x")})
 	}
-	c.Eventually("there are purge levels", func() bool { return c.metricSum("round_partitions_total") >= 4*roundPartitions })
+	c.Eventually("GC thresholds are set", func() bool { return c.metricSum("round_partitions_total") >= 4*roundPartitions })
 	had := make([][]storage.Watermarks, c.Size())
 	claimed := 0
 	for i := range had {
@@ -217,22 +217,22 @@ func TestResizeKeepsWatermarks(t *testing.T) {
 		claimed += len(had[i])
 	}
 	if claimed < 2*roundPartitions {
-		t.Fatalf("only %d claims", claimed)
+		t.Fatalf("only %d replica watermarks", claimed)
 	}
 	e := c.apply(0, replicationChange("default", 5))
 	column := e.Column(c.bucket(0, "default").GetId(), 3)
 	if column <= ring.MaxReplicas {
-		t.Fatalf("the bucket has column %d", column)
+		t.Fatalf("the bucket is in replication group %d", column)
 	}
 	for i, claims := range had { // no watermark round starts this soon after a rebalance
 		for _, claim := range claims {
 			first, _ := e.PartitionRange(claim.Partition)
 			if now := c.Node(i).Store().WatermarksFor(column, uint64(first)); now.LowWatermark < claim.LowWatermark || now.GCThreshold < claim.GCThreshold || now.Rebuilding {
-				t.Errorf("%s claims %+v, and before %+v", c.Name(i), now, claim)
+				t.Errorf("%s has watermarks %+v, had %+v", c.Name(i), now, claim)
 			}
 		}
 	}
-	c.Eventually("rounds go on", func() bool {
+	c.Eventually("watermark rounds resume", func() bool {
 		first, _ := e.PartitionRange(0)
 		return c.Node(0).Store().WatermarksFor(column, uint64(first)).LowWatermark > had[0][0].LowWatermark
 	})
@@ -270,7 +270,7 @@ func resizeWhileRebuilding(t *testing.T) {
 		column := begun.Column(id, 3)
 		first, _ := begun.PartitionRange(p)
 		if claim := n.Store().WatermarksFor(column, uint64(first)); begun.IsOwner(p, column, n.ID()) && !claim.Rebuilding {
-			t.Fatalf("partition %d has a vote: %+v", p, claim)
+			t.Fatalf("partition %d is not excluded from quorums: %+v", p, claim)
 		}
 	}
 }

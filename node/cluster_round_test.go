@@ -26,7 +26,7 @@ func (c *cluster) metricValue(i int, name string) float64 {
 	c.t.Helper()
 	found := regexp.MustCompile(`(?m)^starling_` + regexp.QuoteMeta(name) + ` ([0-9.e+]+)$`).FindStringSubmatch(c.metrics(i))
 	if found == nil {
-		c.t.Fatalf("%s has no figure %s", c.Name(i), name)
+		c.t.Fatalf("%s has no metric %s", c.Name(i), name)
 	}
 	v, err := strconv.ParseFloat(found[1], 64)
 	if err != nil {
@@ -78,12 +78,12 @@ func TestRoundsAdvanceLowWatermarks(t *testing.T) {
 		c.put(i%c.Size(), &pb.PutRequest{Bucket: "default", Key: key(fmt.Sprint("item-", i), ""), Value: []byte("x")})
 	}
 	// Each of the five nodes owns three fifths of the partitions, or one partition fewer.
-	c.EventuallyWithin(5*time.Minute, "each of n5's partitions has a floor",
+	c.EventuallyWithin(5*time.Minute, "each of n5's partitions has a low watermark",
 		func() bool { return len(watermarksByPartition(c.Node(4).Store())) >= roundPartitions*3/5-1 })
 	c.crashAndWaitDead(4)
 	floors := c.storedWatermarks(4)
 	if len(floors) < roundPartitions*3/5-1 {
-		t.Errorf("%d partitions still have a floor", len(floors))
+		t.Errorf("only %d partitions have a low watermark on disk", len(floors))
 	}
 	for p, claim := range floors {
 		if age := time.Since(claim.LowWatermark.Time()); claim.Rebuilding || claim.GCThreshold > claim.LowWatermark || age < 0 || age > time.Minute {
@@ -100,15 +100,15 @@ func TestRoundsAdvanceLowWatermarks(t *testing.T) {
 	// All five nodes are eligible coordinators of every partition. A node leads one round at a
 	// time, so once one of its rounds fails, those that began before the loss have ended.
 	for _, i := range c.alive() {
-		c.Eventually("a round of "+c.Name(i)+" comes to nothing", func() bool { return c.metricValue(i, "round_partitions_failed_total") > failed[i] })
+		c.Eventually("a round of "+c.Name(i)+" fails", func() bool { return c.metricValue(i, "round_partitions_failed_total") > failed[i] })
 	}
 	raised := c.metricSum("round_partitions_total")
 	time.Sleep(3 * time.Second)
 	if now := c.metricSum("round_partitions_total"); now != raised {
-		t.Errorf("%v partitions were raised without n5", now-raised)
+		t.Errorf("the watermarks of %v partitions advanced without n5", now-raised)
 	}
 	c.startAndWaitReady(4)
-	c.Eventually("floors rise again", func() bool { return c.metricSum("round_partitions_total") >= raised+roundPartitions })
+	c.Eventually("low watermarks advance again", func() bool { return c.metricSum("round_partitions_total") >= raised+roundPartitions })
 }
 
 // A node refuses to close a timestamp from before it learned the current ring. Until then it
@@ -154,7 +154,7 @@ func TestStaleCopyIsRebuilt(t *testing.T) {
 	for i := range items {
 		c.put(i%c.Size(), &pb.PutRequest{Bucket: "default", Key: key(fmt.Sprint("item-", i), ""), Value: fmt.Append(nil, i), Options: &pb.WriteOptions{W: all}})
 	}
-	c.Eventually("purge levels are there", func() bool { return c.metricSum("round_partitions_total") >= 4*roundPartitions })
+	c.Eventually("GC thresholds are set", func() bool { return c.metricSum("round_partitions_total") >= 4*roundPartitions })
 	c.crashAndWaitDead(1)
 	s := c.Storage(1)
 	var stale []storage.Watermarks
@@ -167,7 +167,7 @@ func TestStaleCopyIsRebuilt(t *testing.T) {
 		stale = append(stale, storage.Watermarks{Group: claim.Group, Partition: claim.Partition, LowWatermark: 1})
 	}
 	if len(levels) == 0 {
-		t.Fatal("there are no purge levels")
+		t.Fatal("no partition has a GC threshold")
 	}
 	bits := 0
 	for p := roundPartitions; p > 1; p /= 2 {
@@ -226,7 +226,7 @@ func TestHintOfAnUnknownBucket(t *testing.T) {
 		t.Fatal(err)
 	}
 	c.startAndWaitReady(1)
-	c.Eventually("rounds come to nothing for its sake", func() bool {
+	c.Eventually("the hint blocks watermark rounds", func() bool {
 		return strings.Contains(c.Log(0)+c.Log(1)+c.Log(2), c.Name(1)+" still holds undelivered hints for writes made before the anti-entropy watermark round")
 	})
 	c.put(1, &pb.PutRequest{Bucket: "default", Key: key("a", ""), Value: []byte("x")})
@@ -261,7 +261,7 @@ func TestIdleWatermarkRoundTraffic(t *testing.T) {
 		t.Errorf("a quiet round sends %.1f bytes for each partition and pair, want less than %d", each, want)
 	}
 	if now := c.metricSum("repair_items_fetched_total") + c.metricSum("repair_items_pushed_total"); now != mended {
-		t.Errorf("%v items were mended", now-mended)
+		t.Errorf("%v items were repaired", now-mended)
 	}
 }
 
@@ -287,18 +287,18 @@ func TestDiskRollbackAfterFullOutage(t *testing.T) {
 	putBack := c.SnapshotDisk(1)
 	c.startAndWaitReady(all...)
 	put("new")
-	c.Eventually("the others have heard of n2's clock", func() bool {
+	c.Eventually("the peers have recorded n2's clock bound", func() bool {
 		return !slices.ContainsFunc([]int{0, 2, 3, 4}, func(i int) bool { return !c.Node(i).KnowsClockBoundOf(c.Node(1)) })
 	})
 	c.stopAll()
 	putBack()
 	c.startAndWaitReady(all...)
-	c.Eventually("n2 finds its disk to be old", func() bool {
+	c.Eventually("n2 detects the disk rollback", func() bool {
 		return strings.Contains(c.Log(1), "disk rollback detected")
 	})
 	for _, i := range []int{0, 2, 3, 4} {
 		if strings.Contains(c.Log(i), "the data directory is older") {
-			t.Errorf("%s finds so too", c.Name(i))
+			t.Errorf("%s wrongly detected a disk rollback", c.Name(i))
 		}
 	}
 }

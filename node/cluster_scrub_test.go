@@ -98,7 +98,7 @@ func TestScrubRepairs(t *testing.T) {
 	c.Start(1)
 	watched := keys[0]
 	right := valueOf(watched)
-	c.Eventually("all are mended", func() bool {
+	c.Eventually("all items are repaired", func() bool {
 		got, err := c.tryGet(0, &pb.GetRequest{Bucket: "default", Key: watched, Options: &pb.ReadOptions{R: all}})
 		if err == nil && !slices.Equal(valuesOf(got.GetVersions()), []string{right}) {
 			t.Errorf("read %q, want %s", valuesOf(got.GetVersions()), right)
@@ -109,10 +109,10 @@ func TestScrubRepairs(t *testing.T) {
 		c.want(2, "default", k, valueOf(k))
 	}
 	if n := c.countDifferences([]int{0, 1, 2, 3, 4}); n != 0 {
-		t.Errorf("%d differences after all was mended", n)
+		t.Errorf("%d differences after the repair", n)
 	}
 	passed := c.scrubMetric(1, "records_total")
-	c.Eventually("passes go on and find nothing", func() bool { return c.scrubMetric(1, "records_total") > passed+2*len(keys) })
+	c.Eventually("scrubbing continues", func() bool { return c.scrubMetric(1, "records_total") > passed+2*len(keys) })
 	for name, want := range map[string]int{"damaged_total": len(keys), "mended_total": len(keys), "waiting": 0} {
 		if got := c.scrubMetric(1, name); got != want {
 			t.Errorf("%s is %d, want %d", name, got, want)
@@ -120,7 +120,7 @@ func TestScrubRepairs(t *testing.T) {
 	}
 	c.SetClock(1, -time.Hour)
 	passed = c.scrubMetric(1, "records_total")
-	c.Eventually("passes go on though the clock was set back", func() bool { return c.scrubMetric(1, "records_total") > passed+2*len(keys) })
+	c.Eventually("scrubbing continues after the clock is set back", func() bool { return c.scrubMetric(1, "records_total") > passed+2*len(keys) })
 }
 
 // While another owner is down, a corrupt item is excluded from quorums but still stores writes
@@ -155,28 +155,28 @@ func TestCorruptionWhileOwnerIsDown(t *testing.T) {
 		for _, at := range []int{hurt, third} {
 			got, err := c.tryGet(at, &pb.GetRequest{Bucket: "default", Key: k, Options: &pb.ReadOptions{R: quorum, Mode: strict}})
 			if err == nil {
-				t.Errorf("two votes, where there is one: %q", valuesOf(got.GetVersions()))
+				t.Errorf("a quorum read counted the corrupt replica: %q", valuesOf(got.GetVersions()))
 			}
 		}
 	}
 	noVote()
-	c.Eventually("the item waits", func() bool { return c.scrubMetric(hurt, "waiting") == 1 })
+	c.Eventually("the item awaits repair", func() bool { return c.scrubMetric(hurt, "waiting") == 1 })
 	noVote()
 	c.put(hurt, &pb.PutRequest{Bucket: "default", Key: k, Value: []byte("second"), Options: &pb.WriteOptions{W: replicas(2), Mode: strict}})
 	noVote()
 	got := c.get(hurt, &pb.GetRequest{Bucket: "default", Key: k, Options: &pb.ReadOptions{R: one, Mode: strict}})
 	if !slices.Equal(valuesOf(got.GetVersions()), []string{"second"}) {
-		t.Errorf("the one that has a vote says %q", valuesOf(got.GetVersions()))
+		t.Errorf("the intact replica returned %q", valuesOf(got.GetVersions()))
 	}
 	c.Crash(hurt)
 	c.startAndWaitReady(hurt)
-	c.Eventually("the item waits after a restart", func() bool { return c.scrubMetric(hurt, "waiting") == 1 })
+	c.Eventually("the item awaits repair after a restart", func() bool { return c.scrubMetric(hurt, "waiting") == 1 })
 	noVote()
 	c.startAndWaitReady(away)
-	c.Eventually("it is mended", func() bool { return c.scrubMetric(hurt, "mended_total") == 1 && c.scrubMetric(hurt, "waiting") == 0 })
+	c.Eventually("the item is repaired", func() bool { return c.scrubMetric(hurt, "mended_total") == 1 && c.scrubMetric(hurt, "waiting") == 0 })
 	c.want(hurt, "default", k, "first", "second")
 	// Poll, because a hint may still be in flight.
-	c.Eventually("nobody differs", func() bool { return c.countDifferences(owners) == 0 })
+	c.Eventually("all replicas are equal", func() bool { return c.countDifferences(owners) == 0 })
 }
 
 // A corrupt item with no other replica cannot be repaired. It stays unreadable, and the node logs
@@ -192,7 +192,7 @@ func TestCorruptionOfOnlyReplica(t *testing.T) {
 	c.Crash(owners[0])
 	c.corruptItems(owners[0], id, k)
 	c.startAndWaitReady(owners[0])
-	c.Eventually("it is found", func() bool { return c.scrubMetric(owners[0], "waiting") == 1 })
+	c.Eventually("the corruption is detected", func() bool { return c.scrubMetric(owners[0], "waiting") == 1 })
 	for at := range c.Size() {
 		if got, err := c.tryGet(at, &pb.GetRequest{Bucket: "single", Key: k}); err == nil {
 			t.Errorf("read %q through %s", valuesOf(got.GetVersions()), c.Name(at))

@@ -125,14 +125,14 @@ func TestSessions(t *testing.T) {
 		run  func(c *cluster)
 	}{
 		{"calls", sessionCalls},
-		{"errors are those of calls by themselves", sessionErrors},
-		{"a slow call stands in nobody's way", sessionOrder},
+		{"errors match unary calls", sessionErrors},
+		{"a slow call does not block others", sessionOrder},
 		{"deadlines", sessionDeadlines},
 		{"bad calls", sessionBadCalls},
 		{"bad frames", sessionBadFrames},
 		{"large values", sessionLarge},
 		{"a client that does not read", sessionSlowReader},
-		{"a client that goes", sessionClientDisconnect},
+		{"client disconnects", sessionClientDisconnect},
 	} {
 		t.Run(test.name, func(t *testing.T) {
 			test.run(c.forSubtest(t))
@@ -234,7 +234,7 @@ func sessionErrors(c *cluster) {
 		}
 		s.send(call)
 		if got := s.next(); got.GetId() != uint64(id) || !proto.Equal(got.GetError(), status.Convert(err).Proto()) || reasonOf(err) == "" {
-			c.t.Errorf("in a session %v, by itself %v", got, err)
+			c.t.Errorf("session reply %v, unary error %v", got, err)
 		}
 	}
 }
@@ -422,7 +422,7 @@ func TestSessionDuringGracefulShutdown(t *testing.T) {
 	s.want(4, pb.Reason_REASON_NOT_READY)
 	c.Heal()
 	if r := s.next(); r.GetId() != 2 || len(r.GetGet().GetVersions()) != 1 {
-		t.Errorf("what was under way is answered %v", r)
+		t.Errorf("reply to the in-flight call: %v", r)
 	}
 	s.wantEnd(codes.Unavailable, "NOT_READY")
 	<-stopped

@@ -91,14 +91,14 @@ func TestTouchAndBatchDelete(t *testing.T) {
 		t.Errorf("%+v, %v", r, err)
 	}
 	if _, err := cl.Touch(ctx, "default", keys[2], time.Hour); !errors.Is(err, client.ErrNotFound) {
-		t.Errorf("nothing was touched: %v", err)
+		t.Errorf("Touch of an absent item: %v", err)
 	}
 	for i, o := range cl.BatchDelete(ctx, "default", keys) {
 		if o.Err != nil {
 			t.Errorf("%s: %v", keys[i], o.Err)
 		}
 		if r, err := cl.Get(ctx, "default", keys[i]); err != nil || r.Found() {
-			t.Errorf("%s is there: %v", keys[i], err)
+			t.Errorf("%s still exists: %v", keys[i], err)
 		}
 	}
 }

@@ -38,7 +38,7 @@ func TestSlowRequests(t *testing.T) {
 	c.Delay(at, far, delay)
 	got := c.get(at, &pb.GetRequest{Key: k, Options: &pb.ReadOptions{R: all}})
 	if got.GetExplain() != nil {
-		t.Error("a slow read explains itself to a client that has not asked")
+		t.Error("a slow read returned a trace that the client did not request")
 	}
 	last(at, "get", func(r *pb.SlowRequest) bool {
 		return r.GetOp() == "get" && r.GetBucket() == "default" && r.GetOutcome() == "ok" && r.GetToken() != 0 && len(r.GetExplain().GetReplicas()) == 3 && strings.HasPrefix(r.GetWaitedFor(), c.Name(far)+" (")
@@ -50,7 +50,7 @@ func TestSlowRequests(t *testing.T) {
 	}
 	put := c.put(other, &pb.PutRequest{Key: k, Value: []byte("v"), Context: got.GetContext(), Options: &pb.WriteOptions{W: all}})
 	if put.GetExplain() != nil {
-		t.Error("a slow write explains itself to a client that has not asked")
+		t.Error("a slow write returned a trace that the client did not request")
 	}
 	last(other, "put that is forwarded", func(r *pb.SlowRequest) bool {
 		return r.GetOp() == "put" && r.GetForwardedTo() != "" && strings.Contains(r.GetWaitedFor(), "(forwarded)") && r.GetToken() != 0
@@ -64,9 +64,9 @@ func TestSlowRequests(t *testing.T) {
 	ctx, cancel := context.WithTimeout(t.Context(), time.Second)
 	defer cancel()
 	_, err := c.KV(at).Put(ctx, &pb.PutRequest{Key: k, Value: make([]byte, 2<<20), Context: []byte("*")})
-	wantReason(t, "put without room", err, pb.Reason_REASON_OVERLOADED)
+	wantReason(t, "put without memory quota", err, pb.Reason_REASON_OVERLOADED)
 	giveBack()
-	last(at, "put that waits for room", func(r *pb.SlowRequest) bool {
+	last(at, "put that waits for memory quota", func(r *pb.SlowRequest) bool {
 		return r.GetOp() == "put" && r.GetOutcome() == "OVERLOADED" && strings.HasPrefix(r.GetWaitedFor(), "memory quota ")
 	})
 
@@ -78,11 +78,11 @@ func TestSlowRequests(t *testing.T) {
 	told := reply.String() + c.Log(at) + c.Log(other)
 	for _, secret := range []string{"planted", hex.EncodeToString([]byte("planted"))} {
 		if strings.Contains(told, secret) {
-			t.Errorf("%q is told of slow requests", secret)
+			t.Errorf("the slow request log reveals %q", secret)
 		}
 	}
 	if !strings.Contains(c.Log(at), "slow request") {
-		t.Error("the log has no line of them")
+		t.Error("the log mentions no slow request")
 	}
 }
 

@@ -144,7 +144,7 @@ func TestRepairIsATask(t *testing.T) {
 			t.Fatalf("%v", got)
 		}
 	})
-	t.Run("mistakes", func(t *testing.T) {
+	t.Run("invalid requests", func(t *testing.T) {
 		c := c.forSubtest(t)
 		for reason, req := range map[pb.Reason]*pb.StartRepairRequest{
 			pb.Reason_REASON_UNKNOWN_BUCKET:   {Bucket: "nothing"},
@@ -154,9 +154,9 @@ func TestRepairIsATask(t *testing.T) {
 			wantReason(t, "repair", err, reason)
 		}
 		_, err := c.Admin(0).StartRepair(t.Context(), &pb.StartRepairRequest{Partitions: make([]uint32, 65)})
-		wantReason(t, "repair of more than there is", err, pb.Reason_REASON_INVALID_ARGUMENT)
+		wantReason(t, "repair of too many partitions", err, pb.Reason_REASON_INVALID_ARGUMENT)
 		_, err = c.Admin(0).StartRepair(t.Context(), &pb.StartRepairRequest{NodeId: make([]byte, 16)})
-		wantReason(t, "repair of nobody", err, pb.Reason_REASON_INVALID_ARGUMENT)
+		wantReason(t, "repair of an unknown node", err, pb.Reason_REASON_INVALID_ARGUMENT)
 		for _, id := range []string{"", "n1", "n1:", ":1", "n1:nothing", "n2:nothing", "nobody:1"} {
 			_, err := c.task(0, id)
 			wantReason(t, "get "+id, err, pb.Reason_REASON_UNKNOWN_TASK)
@@ -170,7 +170,7 @@ func TestRepairIsATask(t *testing.T) {
 	t.Run("lists", func(t *testing.T) {
 		c := c.forSubtest(t)
 		var list *pb.ListTasksResponse
-		c.Eventually("all nodes tell their tasks", func() (told bool) { // a busy node may time out
+		c.Eventually("all nodes report their tasks", func() (told bool) { // a busy node may time out
 			var err error
 			list, err = c.Admin(2).ListTasks(t.Context(), &pb.ListTasksRequest{})
 			return err == nil && len(list.GetMissing()) == 0
@@ -204,7 +204,7 @@ func TestRepairIsATask(t *testing.T) {
 			t.Errorf("%v", got)
 		}
 	})
-	t.Run("a task whose node is away", func(t *testing.T) {
+	t.Run("a task whose node is down", func(t *testing.T) {
 		long.Test(t)
 		c := c.forSubtest(t)
 		task := c.startRepair(1, &pb.StartRepairRequest{})
@@ -250,9 +250,9 @@ func TestStopEndsTasks(t *testing.T) {
 	began := time.Now()
 	c.Stop(0)
 	if took := time.Since(began); took >= wait {
-		t.Errorf("stopping took %v, as long as somebody waits for a task", took)
+		t.Errorf("Stop took %v: it waited for the long poll", took)
 	}
 	if err := <-waited; status.Code(err) != codes.Unavailable {
-		t.Errorf("who waited was told %v", err)
+		t.Errorf("the long poll returned %v", err)
 	}
 }

@@ -62,7 +62,7 @@ func (c *cluster) apply(at int, changes ...*pb.RingChange) *ring.Epoch {
 // waitRebalanced waits until all running nodes have reached at least the given epoch.
 func (c *cluster) waitRebalanced(at int, epoch uint64) {
 	c.t.Helper()
-	c.EventuallyWithin(2*time.Minute, fmt.Sprintf("the move to epoch %d has ended", epoch),
+	c.EventuallyWithin(2*time.Minute, fmt.Sprintf("the rebalance to epoch %d has ended", epoch),
 		func() bool { return c.Node(at).Ring().Number >= epoch })
 	for _, i := range c.alive() {
 		c.Eventually(c.Name(i)+" knows it", func() bool { return c.Node(i).Ring().Number >= epoch })
@@ -124,7 +124,7 @@ func (c *cluster) startAndAbortJoin(at int, nodes ...int) {
 		return len(r.GetMembers())
 	}
 	before := len(c.Node(at).Ring().Base.Members())
-	c.Eventually("those that did not join hold nothing for others", func() bool { return members() == before })
+	c.Eventually("the nodes of the aborted join have handed off their data", func() bool { return members() == before })
 }
 
 // A cluster grows, a dead node is replaced by an empty one with the same name, and two nodes leave
@@ -162,7 +162,7 @@ func TestTopologyChanges(t *testing.T) {
 	c.Eventually("n2 is dead", func() bool { return c.Liveness(1, 0) == pb.Liveness_LIVENESS_DEAD })
 	wantReason(t, "a leave of a dead node", c.stage(0, c.change(pb.RingChange_KIND_LEAVE, 1)), pb.Reason_REASON_RING_CHANGE)
 	wantReason(t, "a removal of a live node", c.stage(0, c.change(pb.RingChange_KIND_REMOVE, 2)), pb.Reason_REASON_RING_CHANGE)
-	wantReason(t, "a node that nobody knows", c.stage(0, &pb.RingChange{Kind: pb.RingChange_KIND_ADD, Node: "n9"}), pb.Reason_REASON_UNKNOWN_NODE)
+	wantReason(t, "an unknown node", c.stage(0, &pb.RingChange{Kind: pb.RingChange_KIND_ADD, Node: "n9"}), pb.Reason_REASON_UNKNOWN_NODE)
 	lost := c.ID(1)
 	if err := c.stage(0, c.change(pb.RingChange_KIND_REPLACE, 1)); err != nil {
 		t.Fatal(err)
@@ -176,7 +176,7 @@ func TestTopologyChanges(t *testing.T) {
 	})
 	replaced := c.apply(0, c.change(pb.RingChange_KIND_REPLACE, 1))
 	if _, there := replaced.Base.Member(lost); there || c.ID(1) == lost || len(replaced.Base.Members()) != 5 {
-		t.Fatal("n2 was not replaced by itself")
+		t.Fatal("n2 was not replaced by a new node of the same name")
 	}
 	c.waitOnlyOnOwners(keys)
 	check()
@@ -222,7 +222,7 @@ func TestConflictingRingChangesAcrossPartition(t *testing.T) {
 		_, err := c.Admin(at).ApplyChanges(ctx, &pb.ApplyChangesRequest{})
 		return err
 	}
-	c.Eventually("the minority knows that it is one", func() bool {
+	c.Eventually("the minority detects the partition", func() bool {
 		return c.Liveness(2, 0)+c.Liveness(3, 0)+c.Liveness(4, 0) == 3*pb.Liveness_LIVENESS_DEAD
 	})
 	refused := weigh(0, 1)
@@ -231,7 +231,7 @@ func TestConflictingRingChangesAcrossPartition(t *testing.T) {
 	}
 	wantReason(t, "the minority", refused, pb.Reason_REASON_QUORUM_UNAVAILABLE)
 	if info := infoOf(refused).GetMetadata(); info["required"] != "3" || info["live"] != "2" {
-		t.Errorf("the numbers of the refusal: %v", info)
+		t.Errorf("error metadata: %v", info)
 	}
 	c.Heal()
 	c.waitRebalanced(0, 2)
@@ -263,10 +263,10 @@ func TestDepartingNodeHandsOffHints(t *testing.T) {
 		c.put(i%4, &pb.PutRequest{Key: key(fmt.Sprint("item-", i), ""), Value: fmt.Append(nil, i), Options: &pb.WriteOptions{W: all}})
 	}
 	if c.hints(0) == 0 {
-		t.Fatal("nobody keeps anything for n5")
+		t.Fatal("no node holds hints for n5")
 	}
 	c.apply(1, c.change(pb.RingChange_KIND_LEAVE, 0))
-	c.Eventually("all owners that live have what they are to have", func() bool {
+	c.Eventually("all live owners have their items", func() bool {
 		id, e := c.bucket(1, "default").GetId(), c.Node(1).Ring()
 		for i := range 100 {
 			k := storage.Key{Bucket: id, Partition: fmt.Append(nil, "item-", i)}
@@ -285,14 +285,14 @@ func TestDepartingNodeHandsOffHints(t *testing.T) {
 		t.Error("n1 has stopped, though n5 may need its copies")
 	default:
 		if len(c.Node(0).Store().HintStore().Stats()) == 0 {
-			t.Error("n1 keeps nothing for n5 any more")
+			t.Error("n1 no longer holds hints for n5")
 		}
 	}
 	c.apply(1, c.change(pb.RingChange_KIND_REMOVE, 4))
 	select {
 	case <-c.Node(0).Done():
 	case <-time.After(time.Minute):
-		t.Fatal("n1 goes on, and nothing depends on it")
+		t.Fatal("n1 is still running although no node needs its data")
 	}
 	c.Stop(0)
 	for i := range 100 {
@@ -302,7 +302,7 @@ func TestDepartingNodeHandsOffHints(t *testing.T) {
 	select {
 	case <-c.Node(4).Done():
 	case <-time.After(time.Minute):
-		t.Fatal("n5 was removed, and goes on")
+		t.Fatal("n5 is still running after its removal")
 	}
 	if err := c.Node(4).Err(); !errors.Is(err, node.ErrDeparted) {
 		t.Errorf("n5 has stopped with %v", err)
@@ -348,7 +348,7 @@ func TestUnstagedWhileApplying(t *testing.T) {
 		t.Fatal(err)
 	}
 	c.Heal()
-	wantReason(t, "what was taken back", <-applied, pb.Reason_REASON_RING_CHANGE)
+	wantReason(t, "a withdrawn change", <-applied, pb.Reason_REASON_RING_CHANGE)
 	if e := c.Node(0).Ring(); e.Number != 0 {
 		t.Errorf("the ring is at epoch %d", e.Number)
 	}

@@ -83,7 +83,7 @@ func (c *cluster) checkStreamingEligibility(joint *ring.Epoch) {
 			}
 			ask := func(to ring.NodeID, epoch uint64) error { return c.Node(from).FetchFirstPage(ctx, to, epoch, p) }
 			if err := ask(old[0], joint.Number-1); err == nil {
-				c.t.Fatalf("a page of partition %d that was asked for at an epoch before the move", p)
+				c.t.Fatalf("a page of partition %d was served for a stale epoch", p)
 			}
 			if err := ask(old[0], joint.Number); (err == nil) != slices.Contains(next, c.ID(from)) {
 				c.t.Fatalf("a page of partition %d for node %d, of owners %v and %v: %v", p, from, old, next, err)
@@ -94,7 +94,7 @@ func (c *cluster) checkStreamingEligibility(joint *ring.Epoch) {
 				if to != c.ID(from) && !slices.Contains(old, to) {
 					refused++
 					if ask(to, joint.Number) == nil {
-						c.t.Fatalf("a page of partition %d from one that has yet to pull it", p)
+						c.t.Fatalf("a page of partition %d was served by a node that has not streamed it yet", p)
 					}
 				}
 			}
@@ -129,7 +129,7 @@ func TestRebalanceStreamsAndDropsRanges(t *testing.T) {
 	c.checkStreamingEligibility(joint)
 	c.Crash(2) // this node receives most of the moving ranges
 	c.startAndWaitReady(2)
-	c.Eventually("nothing stands in the way of the commit", func() bool {
+	c.Eventually("nothing blocks the commit", func() bool {
 		ctx, cancel := context.WithTimeout(context.Background(), 5*time.Second)
 		defer cancel()
 		return len(c.Node(1).RebalanceBlockers(ctx)) == 0
@@ -171,14 +171,14 @@ func TestRebalanceStreamsAndDropsRanges(t *testing.T) {
 		t.Errorf("node 2: %+v", p)
 	}
 	if p := c.Node(2).ProgressAtStart(); p.GetRanges() != 0 {
-		t.Errorf("a node that has all it owns would say at its start: %v", p)
+		t.Errorf("initial progress of a node with nothing to stream: %v", p)
 	}
 	marks, err := c.Node(2).Store().TransferLog().Completed()
 	for _, m := range marks {
 		err = errors.Join(err, c.Node(2).Store().TransferLog().Delete(context.Background(), m.Transfer))
 	}
 	if p := c.Node(2).ProgressAtStart(); err != nil || p.GetRanges() == 0 || p.GetRangesDone() != 0 {
-		t.Errorf("a node that has ranges to pull would say at its start: %v, %v", p, err)
+		t.Errorf("initial progress of a node with ranges to stream: %v, %v", p, err)
 	}
 }
 
@@ -197,9 +197,9 @@ func TestDeadNodesAreNotAskedForProgress(t *testing.T) {
 	c.deliverEpoch(c.leaveEpoch(3, 1), 0)
 	began := time.Now()
 	if len(c.Node(0).RebalanceBlockers(t.Context())) == 0 {
-		t.Error("nothing keeps the move from ending")
+		t.Error("the rebalance has no blockers")
 	}
 	if took := time.Since(began); took >= timeout {
-		t.Errorf("a node that is dead held up the look at the others for %v", took)
+		t.Errorf("a dead node delayed the progress poll by %v", took)
 	}
 }

@@ -37,9 +37,9 @@ func TestUnreadableDisk(t *testing.T) {
 	select {
 	case <-c.Node(1).Done():
 		if err := c.Node(1).Err(); !errors.Is(err, storage.ErrFailed) {
-			t.Errorf("it stopped for %v", err)
+			t.Errorf("the node stopped with %v", err)
 		}
 	case <-time.After(time.Minute):
-		t.Error("the node goes on")
+		t.Error("the node is still running")
 	}
 }

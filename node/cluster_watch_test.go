@@ -97,7 +97,7 @@ func (w *watchRecorder) values() map[string]string {
 // waitCheckpointAfter waits until the watch has delivered a checkpoint after the given time.
 func (w *watchRecorder) waitCheckpointAfter(at time.Time) {
 	w.c.t.Helper()
-	w.c.eventuallyWithWrites("a checkpoint behind "+at.Format(time.TimeOnly), func() bool {
+	w.c.eventuallyWithWrites("a checkpoint after "+at.Format(time.TimeOnly), func() bool {
 		if err := w.failed(); err != nil {
 			w.c.t.Fatal(err)
 		}
@@ -204,7 +204,7 @@ func TestWatchWhenANodeLeaves(t *testing.T) {
 	write(100, 0)
 	end := time.Now()
 	late := c.watch(from, "", client.WatchOptions{From: w.checkpoints()[0]})
-	for who, w := range map[string]*watchRecorder{"who watched all the time": w, "who goes on from before": late} {
+	for who, w := range map[string]*watchRecorder{"the continuous watch": w, "the resumed watch": late} {
 		w.waitCheckpointAfter(end)
 		if got := w.values(); !maps.Equal(got, want) {
 			t.Errorf("%s has %d items, want %d", who, len(got), len(want))
@@ -265,7 +265,7 @@ func TestWatchFromTheBeginning(t *testing.T) {
 		t.Errorf("expires %v from when it should", left)
 	}
 	if _, seen := w.last["b"]; seen {
-		t.Error("an item with another prefix")
+		t.Error("the watch delivered an item outside its prefix")
 	}
 }
 
@@ -284,12 +284,12 @@ func TestWatchOfALargeItem(t *testing.T) {
 	set(large)
 	w := c.watch(from, "", client.WatchOptions{Beginning: true})
 	if w.values()["a"] != large {
-		t.Error("it is not there at first")
+		t.Error("the initial events lack the large item")
 	}
 	set("another" + large)
 	w.waitCheckpointAfter(time.Now())
 	if w.values()["a"] != "another"+large {
-		t.Error("its change is not there")
+		t.Error("the update of the large item was not delivered")
 	}
 }
 

@@ -32,7 +32,7 @@ func TestWatermarksDuringPartitionSplit(t *testing.T) {
 		for p := range cut.Partitions() {
 			at, _ := cut.PartitionRange(p)
 			if got := n.LowWatermarkAt(at) == floor; got != (within == (at >= first && at <= last)) {
-				t.Errorf("partition %d of %d is vouched for: %v", p, cut.Partitions(), got)
+				t.Errorf("partition %d of %d has the new low watermark: %v", p, cut.Partitions(), got)
 			}
 		}
 	}
@@ -67,9 +67,9 @@ func TestRebuildDuringPartitionSplit(t *testing.T) {
 	}
 	c.deliverEpoch(joint, 0)
 	if !n.ResumeRebuild(t.Context(), stable, 5) {
-		t.Error("partition 5 of 32 is taken to be rebuilt: partition 5 of 16 was compared")
+		t.Error("partition 5 of 32 counts as rebuilt, but only partition 5 of 16 was synced")
 	}
 	if n.ResumeRebuild(t.Context(), joint, 5) {
-		t.Error("partition 5 of 32 was compared and is still being rebuilt: this shows nothing")
+		t.Error("control case: partition 5 of 32 was synced but is still rebuilding")
 	}
 }

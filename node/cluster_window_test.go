@@ -30,7 +30,7 @@ func TestNoRepairOutsideOfTheWindow(t *testing.T) {
 	}
 	time.Sleep(4 * time.Second)
 	if n := exchanges(0, 1, 2, 3, 4); n != 0 {
-		t.Errorf("%d exchanges outside of the window", n)
+		t.Errorf("%d anti-entropy sessions outside the repair window", n)
 	}
 	if got := c.waitTask(0, c.startRepair(0, &pb.StartRepairRequest{}).GetId()); got.GetState() != pb.TaskState_TASK_STATE_DONE || exchanges(0, 1) == 0 {
 		t.Errorf("%v", got)

@@ -22,7 +22,7 @@ func (c *cluster) waitDeparted(i int) (renewed bool) {
 	select {
 	case <-n.Done():
 	case <-time.After(2 * time.Minute):
-		c.t.Fatalf("%s goes on", c.Name(i))
+		c.t.Fatalf("%s is still running", c.Name(i))
 	}
 	if !errors.Is(n.Err(), node.ErrDeparted) {
 		c.t.Fatalf("%s has stopped with %v", c.Name(i), n.Err())
@@ -84,7 +84,7 @@ func TestWipeAndRejoin(t *testing.T) {
 	before := c.ID(3)
 	c.Heal()
 	if !c.waitDeparted(3) {
-		t.Error("the data stays, though the node had left before its start")
+		t.Error("the data was not wiped although the node had left before it started")
 	}
 	c.startSpareNodes(3)
 	if c.ID(3) == before {
@@ -139,7 +139,7 @@ func TestNoWipeWithPendingHints(t *testing.T) {
 				c.put(i%4, &pb.PutRequest{Key: key(fmt.Sprint("item-", i), ""), Value: fmt.Append(nil, i), Options: &pb.WriteOptions{W: all}})
 			}
 			if c.hints(3) == 0 {
-				t.Fatal("n4 keeps nothing for n5")
+				t.Fatal("n4 holds no hints for n5")
 			}
 			if kind == pb.RingChange_KIND_REMOVE {
 				dead(3)
@@ -154,7 +154,7 @@ func TestNoWipeWithPendingHints(t *testing.T) {
 			if !c.waitDeparted(3) {
 				c.Start(3)
 				if !c.waitDeparted(3) {
-					t.Error("the data stays, and nobody needs it")
+					t.Error("the data was not wiped after the hints were delivered")
 				}
 			}
 			for i := range 200 {

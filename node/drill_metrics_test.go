@@ -72,7 +72,7 @@ func TestDrillMetrics(t *testing.T) {
 		_, err = cl.Put(t.Context(), "default", client.NewKey("k", ""), nil)
 		must(t, err)
 		time.Sleep(5 * time.Minute)
-		want("while the archive is away", 17*time.Minute, 0, 1, 0)
+		want("during an archive outage", 17*time.Minute, 0, 1, 0)
 		must(t, os.Rename(dir+".away", dir))
 
 		notes, err := filepath.Glob(filepath.Join(dir, "*", "note", "drill-*"))

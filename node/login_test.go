@@ -87,7 +87,7 @@ func (g *loginNode) waitUntil(what string, is func() bool) {
 	g.t.Helper()
 	for began := time.Now(); !is(); time.Sleep(10 * time.Millisecond) {
 		if time.Since(began) > time.Minute {
-			g.t.Fatalf("not yet: %s", what)
+			g.t.Fatalf("timed out waiting until %s", what)
 		}
 	}
 }
@@ -186,7 +186,7 @@ func TestTokenAuthentication(t *testing.T) {
 		}
 	}
 	if logins != 1 {
-		t.Errorf("%d logins for some calls", logins)
+		t.Errorf("got %d logins, want 1", logins)
 	}
 	token, err := ann.CreateToken(ctx, "ann", time.Hour)
 	if err != nil {
@@ -243,10 +243,10 @@ func TestTokenAuthentication(t *testing.T) {
 		t.Fatal(err)
 	}
 	if _, err := byToken.Get(ctx, "default", key); !errors.Is(err, client.ErrPermission) {
-		t.Errorf("with a void token: %v", err)
+		t.Errorf("with an invalidated token: %v", err)
 	}
 	if err := ask(); status.Code(err) != codes.Unauthenticated {
-		t.Errorf("a stream whose token is void: %v", err)
+		t.Errorf("stream with an invalidated token: %v", err)
 	}
 }
 
@@ -331,7 +331,7 @@ func TestSecretsAreNotDisclosed(t *testing.T) {
 	tell(g.accessControl.Manager())
 	told.WriteString(g.log.String())
 	if !strings.Contains(told.String(), "event=SetPassword") {
-		t.Error("the log does not tell of the password")
+		t.Error("the log has no SetPassword audit entry")
 	}
 	planted := map[string]string{"the password": password, "the wrong password": wrong, "the token": token.Text(), "a forged token": forged}
 	for _, key := range g.accessControl.Manager().Keys() {
@@ -342,7 +342,7 @@ func TestSecretsAreNotDisclosed(t *testing.T) {
 	}
 	for name, secret := range planted {
 		if at := strings.Index(told.String(), secret); at >= 0 {
-			t.Errorf("%s is told: %q", name, told.String()[max(0, at-200):min(told.Len(), at+len(secret)+50)])
+			t.Errorf("%s is disclosed: %q", name, told.String()[max(0, at-200):min(told.Len(), at+len(secret)+50)])
 		}
 	}
 }
@@ -386,7 +386,7 @@ func TestTokenCreationPermissions(t *testing.T) {
 			}
 			ann := g.mustOpen(g.caOnlyDir, client.WithToken(staticSecret(token.Text())))
 			if _, err := ann.ListRights(ctx); err != nil {
-				t.Errorf("everybody may do everything: %v", err)
+				t.Errorf("ListRights without permission enforcement: %v", err)
 			}
 			if _, err := ann.CreateToken(ctx, "admin", time.Hour); !errors.Is(err, client.ErrPermission) {
 				t.Errorf("ann makes a token for admin: %v", err)

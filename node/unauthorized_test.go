@@ -34,17 +34,17 @@ import (
 func TestUnauthorizedClients(t *testing.T) {
 	g := startSecureNode(t, keepDefaultConfig)
 	for name, test := range map[string]func(*testing.T, *secureNode){
-		"a certificate opens only the ports of its kind":       testCertificatesPerPort,
-		"plaintext beside TLS":                                 testPlaintextRejected,
-		"paths that no list of forbidden ones knows":           testNonCanonicalPaths,
-		"garbage crashes a node before anybody is known":       testGarbageOnConnect,
-		"other sites use a browser that has a certificate":     testCrossSiteRequests,
-		"a user with all rights but one becomes administrator": testAdminOnlyMethods,
+		"a certificate opens only the ports of its kind": testCertificatesPerPort,
+		"plaintext beside TLS":                           testPlaintextRejected,
+		"non-canonical method paths":                     testNonCanonicalPaths,
+		"garbage before authentication":                  testGarbageOnConnect,
+		"cross-site requests":                            testCrossSiteRequests,
+		"admin-only methods":                             testAdminOnlyMethods,
 	} {
 		t.Run(name, func(t *testing.T) { test(t, g.forSubtest(t)) })
 	}
 	if _, err := g.kv("admin").Put(t.Context(), &pb.PutRequest{Key: itemKey("afterwards"), Value: []byte("fine")}); err != nil {
-		t.Errorf("the node has suffered: %v", err)
+		t.Errorf("the node no longer serves writes: %v", err)
 	}
 }
 
@@ -52,8 +52,8 @@ func TestUnauthorizedClients(t *testing.T) {
 // requires client TLS. No setting creates a default user.
 func TestNoSettingAllowsAnonymousAccess(t *testing.T) {
 	for name, change := range map[string]func(*config.Config){
-		"as it is":              keepDefaultConfig,
-		"without rights":        func(c *config.Config) { c.Auth = config.AuthOff },
+		"default settings":      keepDefaultConfig,
+		"permissions disabled":  func(c *config.Config) { c.Auth = config.AuthOff },
 		"nodes take plaintext":  func(c *config.Config) { c.TLS, c.ClientTLS = config.TLSAccept, config.TLSRequire },
 		"public addresses, too": func(c *config.Config) { c.Insecure = true },
 	} {
@@ -148,7 +148,7 @@ func testCertificatesPerPort(t *testing.T, g *secureNode) {
 			t.Errorf("%v gets an item: %v", who, err)
 		}
 		if err := callEmpty(t, conn, pb.Cluster_ListRights_FullMethodName); status.Code(err) != codes.Unauthenticated {
-			t.Errorf("%v sees rights: %v", who, err)
+			t.Errorf("ListRights as %v: %v", who, err)
 		}
 	}
 }
@@ -233,7 +233,7 @@ func callEmpty(t *testing.T, conn *grpc.ClientConn, method string) error {
 func testNonCanonicalPaths(t *testing.T, g *secureNode) {
 	by := g.dialRawHTTP2()
 	if code := by.call(pb.Cluster_ListBuckets_FullMethodName); code != codes.OK {
-		t.Fatalf("the true path: %v", code)
+		t.Fatalf("the canonical path: %v", code)
 	}
 	for _, method := range g.methods() {
 		service, name, _ := strings.Cut(strings.TrimPrefix(method, "/"), "/")
@@ -367,7 +367,7 @@ func testCrossSiteRequests(t *testing.T, g *secureNode) {
 		want int // expected status of /metrics
 	}{
 		{"nobody", g.tlsConfigFor(identity.Name{}, 0), http.StatusUnauthorized},
-		{"a user without rights", g.tlsConfigFor(user("nothing"), time.Hour), http.StatusForbidden},
+		{"a user without permissions", g.tlsConfigFor(user("nothing"), time.Hour), http.StatusForbidden},
 		{"an administrator", g.tlsConfigFor(user("admin"), time.Hour), http.StatusOK},
 	} {
 		web := &http.Client{Transport: &http.Transport{TLSClientConfig: g.withALPN(c.tls, "http")}}

@@ -13,13 +13,13 @@ func TestLeftPermanently(t *testing.T) {
 		snap metadata.Snapshot
 		want bool
 	}{
-		"nobody has left":                 {metadata.Snapshot{}, false},
-		"another has":                     {metadata.Snapshot{Departed: map[ring.NodeID]metadata.Departure{other: {HandedOffOrDead: true}}}, false},
-		"it hands over yet":               {metadata.Snapshot{Departed: map[ring.NodeID]metadata.Departure{self: {}}}, false},
-		"it has left":                     {metadata.Snapshot{Departed: map[ring.NodeID]metadata.Departure{self: {HandedOffOrDead: true}}}, true},
-		"its data was given up":           {metadata.Snapshot{Departed: map[ring.NodeID]metadata.Departure{self: {HandedOffOrDead: true, DataLost: true}}}, false},
-		"it was to join, and may do so":   {metadata.Snapshot{AbortedJoins: map[ring.NodeID]metadata.Departure{self: {HandedOffOrDead: true}}}, false},
-		"no members are known, nor nodes": {metadata.Snapshot{Departed: map[ring.NodeID]metadata.Departure{}}, false},
+		"nobody has left":            {metadata.Snapshot{}, false},
+		"another has":                {metadata.Snapshot{Departed: map[ring.NodeID]metadata.Departure{other: {HandedOffOrDead: true}}}, false},
+		"it is still handing off":    {metadata.Snapshot{Departed: map[ring.NodeID]metadata.Departure{self: {}}}, false},
+		"it has left":                {metadata.Snapshot{Departed: map[ring.NodeID]metadata.Departure{self: {HandedOffOrDead: true}}}, true},
+		"its data was declared lost": {metadata.Snapshot{Departed: map[ring.NodeID]metadata.Departure{self: {HandedOffOrDead: true, DataLost: true}}}, false},
+		"its join was aborted":       {metadata.Snapshot{AbortedJoins: map[ring.NodeID]metadata.Departure{self: {HandedOffOrDead: true}}}, false},
+		"empty departure map":        {metadata.Snapshot{Departed: map[ring.NodeID]metadata.Departure{}}, false},
 	} {
 		if got := leftPermanently(&test.snap, self); got != test.want {
 			t.Errorf("%s: %v", what, got)

@@ -8,7 +8,7 @@ import (
 func TestShellWords(t *testing.T) {
 	bash, err := exec.LookPath("bash")
 	if err != nil {
-		t.Skip("no bash to ask")
+		t.Skip("bash is not installed")
 	}
 	for _, word := range []string{
 		"plain-1.2_x:/@%+=,", "", "two words", "it's", "$HOME `id` \"x\" \\", "é☃", "tab\tnl\n'q'\\",

@@ -18,7 +18,7 @@ func TestNoAddressTwice(t *testing.T) {
 			}
 			for _, addr := range addrs {
 				if seen[addr] {
-					t.Errorf("%s comes twice", addr)
+					t.Errorf("%s was allocated twice", addr)
 				}
 				seen[addr] = true
 			}

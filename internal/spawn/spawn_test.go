@@ -48,7 +48,7 @@ func eventually(t *testing.T, what string, cond func() bool) {
 	t.Helper()
 	for start := time.Now(); !cond(); time.Sleep(10 * time.Millisecond) {
 		if time.Since(start) > testTimeout {
-			t.Fatalf("after %v still not: %s", testTimeout, what)
+			t.Fatalf("timed out after %v waiting until %s", testTimeout, what)
 		}
 	}
 }
@@ -83,14 +83,14 @@ func TestDiesWithItsParent(t *testing.T) {
 	line, readErr := bufio.NewReader(out).ReadString('\n')
 	child, err := strconv.Atoi(strings.TrimSpace(line))
 	if err == nil && hasExited(child) {
-		t.Errorf("process %d has gone before its parent", child)
+		t.Errorf("process %d exited before its parent", child)
 	}
 	if err := cmd.Process.Kill(); err != nil {
 		t.Fatal(err)
 	}
 	_ = cmd.Wait() // the error only reports the kill
 	if err != nil {
-		t.Fatalf("the parent said %q: %v, %v", line, err, readErr)
+		t.Fatalf("the parent printed %q: %v, %v", line, err, readErr)
 	}
 	eventually(t, "the child has gone", func() bool { return hasExited(child) })
 }
@@ -108,7 +108,7 @@ func TestNewProcessGroup(t *testing.T) {
 		}
 		group, err := syscall.Getpgid(cmd.Process.Pid)
 		if own := syscall.Getpgrp(); err != nil || (group != own) != test.apart {
-			t.Errorf("group %d, this process's is %d, %v; want apart: %v", group, own, err, test.apart)
+			t.Errorf("child's group %d, own group %d, %v; want a new group: %v", group, own, err, test.apart)
 		}
 		if err := cmd.Process.Kill(); err != nil {
 			t.Error(err)
@@ -123,10 +123,10 @@ func TestProcess(t *testing.T) {
 		Env: []string{"WORD=here", "PATH=" + os.Getenv("PATH")}, LogFile: filepath.Join(t.TempDir(), "log"),
 	}
 	if p.Running() || p.PID() != 0 || p.Exited() != nil || p.Signal(syscall.SIGTERM) == nil {
-		t.Error("one that was never started seems to run")
+		t.Error("an unstarted process appears to be running")
 	}
 	if _, err := p.Wait(0); err == nil {
-		t.Error("one that was never started has ended")
+		t.Error("Wait succeeded on an unstarted process")
 	}
 	p.Kill()
 	for run := 1; run <= 2; run++ {
@@ -139,7 +139,7 @@ func TestProcess(t *testing.T) {
 			t.Errorf("started twice: %v", err)
 		}
 		if _, err := p.Wait(time.Millisecond); err == nil {
-			t.Error("it runs and has ended")
+			t.Error("Wait succeeded on a running process")
 		}
 		if err := p.Signal(syscall.SIGTERM); err != nil {
 			t.Error(err)
@@ -208,7 +208,7 @@ func TestStopAll(t *testing.T) {
 		t.Errorf("none was started: %v", err)
 	}
 	for _, s := range c.Servers {
-		s.OnUnexpectedExit = func(*os.ProcessState) { t.Errorf("%s is lost, though it was asked to end", s.Name) }
+		s.OnUnexpectedExit = func(*os.ProcessState) { t.Errorf("OnUnexpectedExit was called for %s after a requested stop", s.Name) }
 		if err := s.Start(); err != nil {
 			t.Fatal(err)
 		}

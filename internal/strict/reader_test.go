@@ -12,12 +12,12 @@ func TestReaderKeepsItsFirstError(t *testing.T) {
 		b      []byte
 		offset int
 	}{
-		"cut short":       {[]byte{1}, 1},
-		"a long number":   {[]byte{1, 0x80, 0}, 1},
-		"below the least": {[]byte{1, 1}, 1},
-		"above the most":  {[]byte{1, 9}, 1},
-		"too few bytes":   {[]byte{1, 3, 7}, 2},
-		"more behind":     {[]byte{1, 2, 7, 7, 7}, 4},
+		"cut short":         {[]byte{1}, 1},
+		"overlong varint":   {[]byte{1, 0x80, 0}, 1},
+		"below the minimum": {[]byte{1, 1}, 1},
+		"above the maximum": {[]byte{1, 9}, 1},
+		"too few bytes":     {[]byte{1, 3, 7}, 2},
+		"trailing bytes":    {[]byte{1, 2, 7, 7, 7}, 4},
 	} {
 		r := Reader{B: c.b, Sentinel: errKind}
 		r.Byte("first")
@@ -29,7 +29,7 @@ func TestReaderKeepsItsFirstError(t *testing.T) {
 			t.Errorf("%s: %v", name, r.Err)
 		}
 		if r.Byte("more") != 0 || r.Uvarint("more", 0, 9) != 0 || r.Bytes("more", 1) != nil {
-			t.Errorf("%s: it reads on", name)
+			t.Errorf("%s: the reader returned data after an error", name)
 		}
 	}
 }

@@ -70,7 +70,7 @@ func TestLifecycle(t *testing.T) {
 			t.Errorf("at first: %+v", first)
 		}
 		if node, ok := NodeNameFromID(first.ID); node != "n1" || !ok {
-			t.Errorf("id %q is of %q", first.ID, node)
+			t.Errorf("ID %q has node name %q", first.ID, node)
 		}
 		synctest.Wait()
 		before, _ := r.Get(first.ID)
@@ -186,7 +186,7 @@ func TestBounds(t *testing.T) {
 		t.Errorf("%d parts, %d left out", len(large.Parts), large.PartsOmitted)
 	}
 	if !slices.IsSorted(ids) {
-		t.Errorf("ids don't grow: %v", ids)
+		t.Errorf("IDs are not increasing: %v", ids)
 	}
 }
 

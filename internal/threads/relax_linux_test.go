@@ -20,7 +20,7 @@ func TestRaiseTimerSlack(t *testing.T) {
 		before, want time.Duration
 	}{
 		{"many processors", 3, 50 * time.Microsecond, 50 * time.Microsecond},
-		{"the operator has chosen", 1, 49 * time.Microsecond, 49 * time.Microsecond},
+		{"slack set by the operator", 1, 49 * time.Microsecond, 49 * time.Microsecond},
 		{"few processors", 2, 50 * time.Microsecond, time.Millisecond},
 	} {
 		runtime.GOMAXPROCS(c.processors)

@@ -66,12 +66,12 @@ func TestDifferingSubranges(t *testing.T) {
 			for _, p := range parts {
 				first, last := slices.IndexFunc(all, func(a storage.Transfer) bool { return a.First == p.First }), slices.IndexFunc(all, func(a storage.Transfer) bool { return a.Last == p.Last })
 				if own[first] == theirs[first] || own[last] == theirs[last] {
-					t.Fatal("a piece begins or ends with what is alike")
+					t.Fatal("a subrange begins or ends with a part whose hashes match")
 				}
 			}
 		}
 		if got := differingSubranges(m, nil, make([]merkle.Hash, len(all))); len(got) != 1 || got[0] != m {
-			t.Errorf("without sums %+v is read", got)
+			t.Errorf("subranges without local hashes: %+v", got)
 		}
 	}
 }
@@ -93,33 +93,33 @@ func TestMatchingSubrangesAreSkipped(t *testing.T) {
 		}
 		r.setWatermarks(r.sources[id(2)], 600, 0)
 		if r.streamToEnd(); items(r.requests) != 1 || len(r.requests) != 2 || !r.requests[1].Compare {
-			t.Errorf("a new owner asked %+v", r.requests)
+			t.Errorf("requests of a new owner: %+v", r.requests)
 		}
 		if c := r.store.WatermarksFor(3, 0); c.LowWatermark != 600 {
-			t.Errorf("it claims %+v: that a source is like it counts as if it were read", c)
+			t.Errorf("watermarks %+v; a source with matching hashes must count as read", c)
 		}
 		r.requireItemsFrom(1, 2, 3)
 		r.streamTask.OriginEpoch, r.streamTask.SelfIsSource, r.streamTask.Sources, r.requests = 6, true, []ring.NodeID{id(3)}, nil
 		if r.streamToEnd(); len(r.requests) != 1 || !r.requests[0].Compare {
-			t.Errorf("an owner that stays asked %+v", r.requests)
+			t.Errorf("requests of an existing owner: %+v", r.requests)
 		}
 		r.streamTask.OriginEpoch, r.requests = 7, nil
 		r.put("one more", 10, 3)
 		if r.streamToEnd(); items(r.requests) != 1 || r.isFullRange(r.requests[1]) || len(r.requests[1].Have) > 5 {
-			t.Errorf("for one item it asked %+v", r.requests)
+			t.Errorf("requests with one differing item: %+v", r.requests)
 		}
 		r.requireItemsFrom(3)
 		r.crash()
 		r.streamTask.OriginEpoch, r.requests = 8, nil
 		if r.streamToEnd(); items(r.requests) != 1 || len(r.requests) != 1 || !r.isFullRange(r.requests[0]) {
-			t.Errorf("after a crash it asked %+v", r.requests)
+			t.Errorf("requests after a crash: %+v", r.requests)
 		}
 		verifyTrees(t, r.store)
 		// Simulate a source whose hashes are unverified after a crash.
 		r.interceptReply = func(_ ring.NodeID, p *pb.PullRangeReply, _ *error) { p.Sums = nil }
 		r.streamTask.OriginEpoch, r.requests = 9, nil
 		if r.streamToEnd(); items(r.requests) != 1 || !r.isFullRange(r.requests[1]) {
-			t.Errorf("of a source that is not sure of its sums it asked %+v", r.requests)
+			t.Errorf("requests to a source with unverified hashes: %+v", r.requests)
 		}
 	})
 }
@@ -127,6 +127,6 @@ func TestMatchingSubrangesAreSkipped(t *testing.T) {
 func TestCompareRequestRejectsItemHashes(t *testing.T) {
 	ask := &pb.PullRange{LastToken: math.MaxUint64, N: 3, Compare: true, Have: []uint64{1}}
 	if _, err := ParseRange(ask); err == nil {
-		t.Error("sums were asked for by somebody who says what it has")
+		t.Error("ParseRange accepted a request with both Compare and Have")
 	}
 }

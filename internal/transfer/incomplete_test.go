@@ -33,7 +33,7 @@ func TestIncomplete(t *testing.T) {
 			}
 		}
 		plan(joint, nil)
-		want("in the first move", joint, false)
+		want("in the first rebalance", joint, false)
 		want("after the commit, before a plan", committed, true)
 		var marks []storage.CompletedTransfer
 		for _, w := range plan(committed, nil) {
@@ -41,9 +41,9 @@ func TestIncomplete(t *testing.T) {
 		}
 		want("after the commit", committed, true)
 		plan(again, nil)
-		want("in the next move, with nothing pulled", again, true)
+		want("in the next rebalance, with nothing streamed", again, true)
 		plan(again, marks)
-		want("in the next move, with the first one pulled", again, false)
+		want("in the next rebalance, with the first one streamed", again, false)
 	}
 }
 

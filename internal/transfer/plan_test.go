@@ -72,27 +72,27 @@ func TestPlan(t *testing.T) {
 		sources  int
 		standing ReplicaState
 	}{
-		"nothing moves":           {stable, 1, majority, nil, 0, 0, false, 0, 0},
-		"no buckets":              {joint, 4, nil, nil, 0, 0, false, 0, 0},
-		"newcomer":                {joint, 4, majority, nil, 4, 2, false, 3, ReplicaIncoming},
-		"one that stays":          {joint, 2, majority, nil, 4, 2, true, 2, ReplicaComplete},
-		"one that goes":           {joint, 1, majority, nil, 0, 0, false, 0, 0},
-		"weak writes":             {joint, 4, []ring.Quorums{{N: 3, R: 3, W: 1}}, nil, 4, 3, false, 3, ReplicaIncoming},
-		"the most demanding":      {joint, 4, []ring.Quorums{{N: 3, R: 2, W: 2}, {N: 3, R: 3, W: 1}}, nil, 4, 3, false, 3, ReplicaIncoming},
-		"strong writes":           {joint, 4, []ring.Quorums{{N: 3, R: 1, W: 3}}, nil, 4, 1, false, 3, ReplicaIncoming},
-		"complete":                {joint, 4, majority, completionMarkers(newcomer), 0, 0, false, 0, 0},
-		"complete by too few":     {joint, 4, []ring.Quorums{{N: 3, R: 3, W: 1}}, completionMarkers(newcomer), 4, 3, false, 3, ReplicaIncoming},
-		"complete, in part":       {joint, 4, majority, completionMarkers(newcomer)[:3], 1, 2, false, 3, ReplicaIncoming},
-		"after the commit":        {after, 4, majority, nil, 4, 2, true, 2, ReplicaIncoming},
-		"complete, and committed": {after, 4, majority, completionMarkers(newcomer), 0, 0, false, 0, 0},
-		"given up":                {aborted, 4, majority, nil, 0, 0, false, 0, 0},
-		"tried again":             {again, 4, majority, completionMarkers(newcomer), 4, 2, false, 3, ReplicaIncoming},
-		"tried again, who stays":  {again, 2, majority, completionMarkers(stays), 4, 2, true, 2, ReplicaComplete},
-		"another N moves alike":   {joint, 4, []ring.Quorums{{N: 3, R: 2, W: 2}, {N: 7, R: 4, W: 4}}, nil, 8, 0, false, 3, ReplicaIncoming},
+		"nothing moves":                  {stable, 1, majority, nil, 0, 0, false, 0, 0},
+		"no buckets":                     {joint, 4, nil, nil, 0, 0, false, 0, 0},
+		"newcomer":                       {joint, 4, majority, nil, 4, 2, false, 3, ReplicaIncoming},
+		"remaining owner":                {joint, 2, majority, nil, 4, 2, true, 2, ReplicaComplete},
+		"leaving owner":                  {joint, 1, majority, nil, 0, 0, false, 0, 0},
+		"weak writes":                    {joint, 4, []ring.Quorums{{N: 3, R: 3, W: 1}}, nil, 4, 3, false, 3, ReplicaIncoming},
+		"the most demanding":             {joint, 4, []ring.Quorums{{N: 3, R: 2, W: 2}, {N: 3, R: 3, W: 1}}, nil, 4, 3, false, 3, ReplicaIncoming},
+		"strong writes":                  {joint, 4, []ring.Quorums{{N: 3, R: 1, W: 3}}, nil, 4, 1, false, 3, ReplicaIncoming},
+		"complete":                       {joint, 4, majority, completionMarkers(newcomer), 0, 0, false, 0, 0},
+		"completed from too few sources": {joint, 4, []ring.Quorums{{N: 3, R: 3, W: 1}}, completionMarkers(newcomer), 4, 3, false, 3, ReplicaIncoming},
+		"complete, in part":              {joint, 4, majority, completionMarkers(newcomer)[:3], 1, 2, false, 3, ReplicaIncoming},
+		"after the commit":               {after, 4, majority, nil, 4, 2, true, 2, ReplicaIncoming},
+		"complete, and committed":        {after, 4, majority, completionMarkers(newcomer), 0, 0, false, 0, 0},
+		"aborted":                        {aborted, 4, majority, nil, 0, 0, false, 0, 0},
+		"tried again":                    {again, 4, majority, completionMarkers(newcomer), 4, 2, false, 3, ReplicaIncoming},
+		"tried again, remaining owner":   {again, 2, majority, completionMarkers(stays), 4, 2, true, 2, ReplicaComplete},
+		"two replication factors":        {joint, 4, []ring.Quorums{{N: 3, R: 2, W: 2}, {N: 7, R: 4, W: 4}}, nil, 8, 0, false, 3, ReplicaIncoming},
 	} {
 		works := Plan(c.e, id(c.self), c.quorums, c.complete, noNodeLost, 3)
 		if len(works) != c.works {
-			t.Errorf("%s: %d works, want %d", name, len(works), c.works)
+			t.Errorf("%s: %d tasks, want %d", name, len(works), c.works)
 		}
 		for _, w := range works {
 			if c.need > 0 && w.NumRequiredSources != c.need || w.SelfIsSource != c.self2 ||
@@ -106,7 +106,7 @@ func TestPlan(t *testing.T) {
 	for turn := range uint64(4) {
 		works := Plan(joint, id(4), majority, nil, noNodeLost, turn)
 		if turn > 0 && works[0].Transfer == newcomer[0].Transfer {
-			t.Error("all begin with the same range")
+			t.Error("the first range does not vary between plans")
 		}
 		if w := works[0]; w.Sources[0] != id(1) || w.NumLeavingSources != 1 {
 			t.Errorf("node 1 leaves, and is not read first: %+v", w)
@@ -114,7 +114,7 @@ func TestPlan(t *testing.T) {
 		second[works[0].Sources[1]] = true
 	}
 	if len(second) < 2 {
-		t.Error("all go on with the same source")
+		t.Error("the second source does not vary between plans")
 	}
 }
 
@@ -162,17 +162,17 @@ func TestDroppableRangesAndTracker(t *testing.T) {
 	after := must[*ring.Epoch](t)(joint.Commit())
 	has := func(r Range) bool { return r.Partition != 3 }
 	if left := LeftoverRanges(joint, id(1), majority, has); len(left) != 0 {
-		t.Errorf("%v may go while the move can still be given up", left)
+		t.Errorf("%v are leftover while the rebalance can still be aborted", left)
 	}
 	if left := LeftoverRanges(ring.Genesis(v), id(9), majority, has); len(left) != 0 {
-		t.Errorf("%v of what never had other owners", left)
+		t.Errorf("%v are leftover although the owners never changed", left)
 	}
 	if left := LeftoverRanges(after, id(2), majority, has); len(left) != 0 {
 		t.Errorf("an owner would drop %v", left)
 	}
 	left := LeftoverRanges(after, id(1), majority, has)
 	if len(left) != 3 {
-		t.Fatalf("left %v, want the three partitions of which something is here", left)
+		t.Fatalf("leftover ranges %v, want the three partitions with local data", left)
 	}
 	known := NewTracker(after, majority)
 	for n := 2; n <= 4; n++ {
@@ -181,7 +181,7 @@ func TestDroppableRangesAndTracker(t *testing.T) {
 		}
 		asked := known.PendingQueries(left)
 		if len(asked) != 5-n || len(asked[id(n)]) != 3 {
-			t.Fatalf("asks %v", asked)
+			t.Fatalf("pending queries: %v", asked)
 		}
 		// Two indexes are out of range.
 		known.RecordReply(id(n), 2, asked[id(n)], []uint32{0, 1, 2, 3, math.MaxUint32})
@@ -193,7 +193,7 @@ func TestDroppableRangesAndTracker(t *testing.T) {
 	known = NewTracker(joint, majority)
 	asked := known.PendingQueries(nil)
 	if _, old := asked[id(1)]; !old || len(asked) != 4 || len(asked[id(4)]) != 4 || asked[id(4)][0].NumSources != 2 {
-		t.Fatalf("asks %v", asked)
+		t.Fatalf("pending queries: %v", asked)
 	}
 	for n := 1; n <= 4; n++ {
 		if blocked := joint.MayCommit(majority[0], known.Facts()); (len(blocked) == 0) != (n > 3) {

@@ -52,18 +52,18 @@ func TestPurgeDuringStreaming(t *testing.T) {
 		})
 		r.streamToEnd()
 		if r.isVisible("deleted") {
-			t.Fatal("what was deleted and purged is here")
+			t.Fatal("the deleted and purged item is visible")
 		}
 		if !r.isVisible("kept") || !r.isVisible("later") {
-			t.Error("too much was dropped")
+			t.Error("a live item was dropped")
 		}
 		c := r.store.WatermarksFor(3, 0)
 		if c.GCThreshold == 0 || c.LowWatermark < c.GCThreshold {
-			t.Errorf("it claims %+v", c)
+			t.Errorf("watermarks: %+v", c)
 		}
 		r.merge(r.store, "deleted", old) // a hint or a long-delayed write
 		if r.isVisible("deleted") {
-			t.Error("what was purged came back by a late message")
+			t.Error("a delayed message resurrected the purged item")
 		}
 	})
 }
@@ -80,10 +80,10 @@ func TestPurgingSourceLost(t *testing.T) {
 			r.streamTask.Sources = r.streamTask.Sources[:left]
 			r.streamToEnd()
 			if c := r.store.WatermarksFor(3, 0); c.LowWatermark < level {
-				t.Errorf("with %d sources left it claims %+v", left, c)
+				t.Errorf("with %d sources left: watermarks %+v", left, c)
 			}
 			if r.merge(r.store, "deleted", old); r.isVisible("deleted") {
-				t.Errorf("with %d sources left what was purged came back", left)
+				t.Errorf("with %d sources left, the purged item was resurrected", left)
 			}
 		})
 	}
@@ -138,7 +138,7 @@ func TestGCThresholdReset(t *testing.T) {
 		}
 		r.streamToEnd()
 		if r.isVisible(early) {
-			t.Error("what was let in while nothing was known of purges has stayed")
+			t.Error("an item merged while the GC threshold was reset is still visible")
 		}
 	})
 }
@@ -155,12 +155,12 @@ func TestCompleteReplicaFoundStale(t *testing.T) {
 		}
 		r.requireStuck(ErrRebuilding)
 		if len(r.seenGCThresholds) != 1 || !r.store.WatermarksFor(3, 0).Rebuilding {
-			t.Errorf("heard %v", r.seenGCThresholds)
+			t.Errorf("GC thresholds seen: %v", r.seenGCThresholds)
 		}
 		r.setWatermarks(r.store, r.hlc, 0)
 		r.streamToEnd()
 		if c := r.store.WatermarksFor(3, 0); c.LowWatermark != r.hlc {
-			t.Errorf("its own claims go on, and it claims %+v", c)
+			t.Errorf("watermarks %+v, want the replica to keep its own low watermark", c)
 		}
 	})
 }
@@ -178,7 +178,7 @@ func TestSourceDiskRollback(t *testing.T) {
 		}
 		r.streamToEnd()
 		if r.requests[3].After != nil {
-			t.Errorf("it was gone on with: %+v", r.requests[3])
+			t.Errorf("streaming resumed from the cursor: %+v", r.requests[3])
 		}
 	})
 }

@@ -150,7 +150,7 @@ func (r *rig) FetchPage(ctx context.Context, id ring.NodeID, epoch uint64, ask *
 	source := PageServer{Store: r.sources[id], Catalog: r}
 	part, err := ParseRange(ask)
 	if err != nil {
-		r.t.Errorf("asked %v: %v", ask, err)
+		r.t.Errorf("invalid request %v: %v", ask, err)
 	}
 	page, err := source.ReadPage(ctx, part, ask)
 	if page == nil {
@@ -242,10 +242,10 @@ func (r *rig) streamToEnd() *Streamer {
 	r.t.Helper()
 	p, err := r.streamWithTimeout(6, time.Hour)
 	if err != nil {
-		r.t.Fatalf("pull: %v (%+v)", err, p.Progress())
+		r.t.Fatalf("Stream: %v (%+v)", err, p.Progress())
 	}
 	if !r.complete() {
-		r.t.Fatal("pulled, and not complete")
+		r.t.Fatal("Stream succeeded, but the range is not complete")
 	}
 	return p
 }
@@ -259,7 +259,7 @@ func (r *rig) requireStuck(why error) {
 		r.t.Fatalf("complete too early: %v", err)
 	}
 	if why != nil && !strings.Contains(p.Progress().LastError, why.Error()) {
-		r.t.Errorf("it waits for %q, want %v", p.Progress().LastError, why)
+		r.t.Errorf("last error %q, want %v", p.Progress().LastError, why)
 	}
 }
 
@@ -303,7 +303,7 @@ func (r *rig) requireItemsFrom(of ...int) {
 	for _, i := range of {
 		for key, digest := range storedItems(r.t, r.sources[id(i)]) {
 			if own[key] != digest {
-				r.t.Fatalf("an item of source %d is missing, of %d here", i, len(own))
+				r.t.Fatalf("an item of source %d is missing; the new owner has %d items", i, len(own))
 			}
 		}
 	}

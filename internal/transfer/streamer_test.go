@@ -30,7 +30,7 @@ func TestNewRunClearsLastError(t *testing.T) {
 	all.recordError(errors.New("away"))
 	all.begin(nil, time.Time{})
 	if all.progress.LastError != "" || all.progress.Errors != 1 {
-		t.Errorf("a new pull begins with %+v", all.progress)
+		t.Errorf("a new run starts with progress %+v", all.progress)
 	}
 }
 
@@ -48,7 +48,7 @@ func TestStreamRanges(t *testing.T) {
 			t.Errorf("progress %+v", got)
 		}
 		if c := r.store.WatermarksFor(3, 0); c.LowWatermark != 700 || c.GCThreshold != 0 {
-			t.Errorf("it claims %+v, want the highest floor of its sources", c)
+			t.Errorf("watermarks %+v, want the highest low watermark of the sources", c)
 		}
 		if left, err := r.store.TransferLog().Progress(r.streamTask.Transfer); err != nil || len(left) != 0 {
 			t.Errorf("cursors are left: %v, %v", left, err)
@@ -84,7 +84,7 @@ func TestExistingOwnerFetchesDifferences(t *testing.T) {
 		r.requireItemsFrom(1)
 		for _, ask := range r.requests {
 			if len(ask.Have) == 0 && !ask.Compare {
-				t.Error("it did not say what it has")
+				t.Error("a page request lists no hashes of local items")
 			}
 		}
 		many := r.requests[1]
@@ -106,7 +106,7 @@ func TestWatermarkFromFirstPage(t *testing.T) {
 		}
 		r.streamToEnd()
 		if c := r.store.WatermarksFor(3, 0); c.LowWatermark != 50 {
-			t.Errorf("it claims %+v", c)
+			t.Errorf("watermarks: %+v", c)
 		}
 	})
 }
@@ -153,7 +153,7 @@ func crashAt(t *testing.T, at int, saveBytes int64) (crashed bool) {
 		r.streamToEnd()
 		r.requireItemsFrom(1, 2, 3)
 		if resumed := r.requests[0].After != nil || !r.isFullRange(r.requests[0]); saveBytes == 1 && at > 1 && at%6 != 0 && !resumed && len(r.requests) > 12-at+1 {
-			t.Errorf("after page %d it began anew: %d pages more", at, len(r.requests))
+			t.Errorf("after a crash at page %d, streaming started over: %d more pages", at, len(r.requests))
 		}
 	})
 	return crashed
@@ -181,7 +181,7 @@ func TestBuffering(t *testing.T) {
 	for name, c := range map[string]struct {
 		clients, sources, gathers bool
 	}{
-		"nobody":              {gathers: true},
+		"no clients":          {gathers: true},
 		"clients":             {clients: true},
 		"clients of a source": {sources: true},
 	} {
@@ -202,10 +202,10 @@ func TestBuffering(t *testing.T) {
 				r.requireItemsFrom(1, 2, 3)
 				const page = MaxPageBytes / (2 << 10)
 				if most := slices.Max(append(store.bulkSizes, 0)); c.gathers && (len(store.regularSizes) > 0 || most < 3*page || most > 5*page) {
-					t.Errorf("merged were %v and, as many, %v items", store.regularSizes, store.bulkSizes)
+					t.Errorf("regular merge sizes %v, bulk merge sizes %v", store.regularSizes, store.bulkSizes)
 				}
 				if !c.gathers && (len(store.bulkSizes) > 0 || slices.Max(store.regularSizes) > page) {
-					t.Errorf("merged were %v and, as many, %v items beside clients", store.regularSizes, store.bulkSizes)
+					t.Errorf("under client load: regular merge sizes %v, bulk merge sizes %v", store.regularSizes, store.bulkSizes)
 				}
 			})
 		})
@@ -226,7 +226,7 @@ func TestSourceFailure(t *testing.T) {
 		r.streamToEnd()
 		r.requireItemsFrom(2, 3)
 		if last := r.requestSources[len(r.requestSources)-1]; last != id(3) {
-			t.Errorf("the last that was asked is %v", last)
+			t.Errorf("the last request went to %v", last)
 		}
 	})
 	runWithRig(t, func(t *testing.T, r *rig) {
@@ -246,7 +246,7 @@ func TestSourceFailure(t *testing.T) {
 			}
 		}
 		if begun != 2 {
-			t.Errorf("%d pulls from the beginning, want one of each source", begun)
+			t.Errorf("%d requests without a cursor, want one per source", begun)
 		}
 	})
 }
@@ -275,7 +275,7 @@ func TestStaleEpochDuringStreaming(t *testing.T) {
 			}
 		}
 		if len(begun) != 2 {
-			t.Errorf("%d sources were read from the beginning, want two: old ones and new ones make no quorum", len(begun))
+			t.Errorf("%d sources were read from the start, want 2: old and new owners do not form a quorum", len(begun))
 		}
 	})
 	runWithRig(t, func(t *testing.T, r *rig) { // progress is kept if the owners are unchanged
@@ -301,7 +301,7 @@ func TestTwoOrigins(t *testing.T) {
 		r.streamToEnd()
 		r.streamTask.OriginEpoch, r.streamTask.OwnersChangedEpoch = 7, 7
 		if r.complete() {
-			t.Fatal("complete for an owner set that nothing was pulled for")
+			t.Fatal("the range is complete for an origin epoch that was never streamed")
 		}
 		r.put("new", 10, 1, 2)
 		if _, err := r.streamWithTimeout(7, time.Hour); err != nil || !r.complete() {
@@ -326,20 +326,20 @@ func TestHostilePages(t *testing.T) {
 		why    error
 		sealed bool // do not recompute the checksum
 	}{
-		"wrong checksum":       {func(p *pb.PullRangeReply) { p.Items[0].State[0] ^= 1 }, ErrInvalidPage, true},
-		"an item less":         {func(p *pb.PullRangeReply) { p.Items = p.Items[1:] }, ErrInvalidPage, true},
-		"no progress":          {func(p *pb.PullRangeReply) { p.Items, p.More = nil, true }, ErrInvalidPage, false},
-		"out of order":         {func(p *pb.PullRangeReply) { p.Items[0], p.Items[1] = p.Items[1], p.Items[0] }, ErrInvalidPage, false},
-		"twice":                {func(p *pb.PullRangeReply) { p.Items[1] = p.Items[0] }, ErrInvalidPage, false},
-		"no key":               {func(p *pb.PullRangeReply) { p.Items[0].Key = p.Items[0].Key[:5] }, ErrInvalidPage, false},
-		"a state left out":     {func(p *pb.PullRangeReply) { p.Items[0].State = nil }, ErrInvalidPage, false},
-		"no state":             {func(p *pb.PullRangeReply) { p.Items[0].State = []byte("?") }, ErrInvalidPage, false},
-		"outside of the range": {func(p *pb.PullRangeReply) { p.Items[0].Key[8] ^= 0x80 }, ErrInvalidPage, false},
-		"at a wrong token":     {func(p *pb.PullRangeReply) { p.Items[0].Key[15] ^= 1 }, ErrInvalidPage, false},
-		"too many bytes":       {func(p *pb.PullRangeReply) { p.Items[0].State, p.Items[1].State = large, large }, ErrInvalidPage, false},
-		"too many items":       {func(p *pb.PullRangeReply) { p.Items = many }, ErrInvalidPage, false},
-		"impossible claims":    {func(p *pb.PullRangeReply) { p.Floor, p.PurgeLevel = 5, 6 }, ErrInvalidPage, false},
-		"a bucket unheard of":  {func(p *pb.PullRangeReply) { p.Items = append(p.Items, foreign) }, ErrUnknownBucket, false},
+		"wrong checksum":            {func(p *pb.PullRangeReply) { p.Items[0].State[0] ^= 1 }, ErrInvalidPage, true},
+		"an item less":              {func(p *pb.PullRangeReply) { p.Items = p.Items[1:] }, ErrInvalidPage, true},
+		"no progress":               {func(p *pb.PullRangeReply) { p.Items, p.More = nil, true }, ErrInvalidPage, false},
+		"out of order":              {func(p *pb.PullRangeReply) { p.Items[0], p.Items[1] = p.Items[1], p.Items[0] }, ErrInvalidPage, false},
+		"twice":                     {func(p *pb.PullRangeReply) { p.Items[1] = p.Items[0] }, ErrInvalidPage, false},
+		"no key":                    {func(p *pb.PullRangeReply) { p.Items[0].Key = p.Items[0].Key[:5] }, ErrInvalidPage, false},
+		"a state left out":          {func(p *pb.PullRangeReply) { p.Items[0].State = nil }, ErrInvalidPage, false},
+		"no state":                  {func(p *pb.PullRangeReply) { p.Items[0].State = []byte("?") }, ErrInvalidPage, false},
+		"outside of the range":      {func(p *pb.PullRangeReply) { p.Items[0].Key[8] ^= 0x80 }, ErrInvalidPage, false},
+		"at a wrong token":          {func(p *pb.PullRangeReply) { p.Items[0].Key[15] ^= 1 }, ErrInvalidPage, false},
+		"too many bytes":            {func(p *pb.PullRangeReply) { p.Items[0].State, p.Items[1].State = large, large }, ErrInvalidPage, false},
+		"too many items":            {func(p *pb.PullRangeReply) { p.Items = many }, ErrInvalidPage, false},
+		"impossible watermarks":     {func(p *pb.PullRangeReply) { p.Floor, p.PurgeLevel = 5, 6 }, ErrInvalidPage, false},
+		"item of an unknown bucket": {func(p *pb.PullRangeReply) { p.Items = append(p.Items, foreign) }, ErrUnknownBucket, false},
 	} {
 		t.Run(name, func(t *testing.T) {
 			runWithRig(t, func(t *testing.T, r *rig) {
@@ -357,7 +357,7 @@ func TestHostilePages(t *testing.T) {
 				}
 				r.requireStuck(c.why)
 				if n := len(storedItems(t, r.store)); n != 0 {
-					t.Errorf("%d items were taken", n)
+					t.Errorf("%d items were stored", n)
 				}
 			})
 		})
@@ -453,7 +453,7 @@ func TestLocalReplicaAsSource(t *testing.T) {
 			t.Fatal(err)
 		}
 		if _, err := r.store.Get(t.Context(), itemOf(bucket, "own")); err == nil {
-			t.Fatal("the record is sound")
+			t.Fatal("reading the corrupt record succeeded")
 		}
 		for _, key := range r.store.Quarantine().TakeCorruptKeys() {
 			if _, err := r.store.Quarantine().Isolate(t.Context(), key); err != nil {
@@ -501,8 +501,8 @@ func TestLostReplicas(t *testing.T) {
 // range does not block the rest.
 func TestBatchedFinalization(t *testing.T) {
 	const ranges = 64
-	t.Run("all can be", func(t *testing.T) { testBatchedFinalization(t, ranges, ranges, 3) })
-	t.Run("one can't be yet", func(t *testing.T) { testBatchedFinalization(t, ranges, 5, 2*ranges) })
+	t.Run("all ranges succeed", func(t *testing.T) { testBatchedFinalization(t, ranges, ranges, 3) })
+	t.Run("one range fails at first", func(t *testing.T) { testBatchedFinalization(t, ranges, 5, 2*ranges) })
 }
 
 func testBatchedFinalization(t *testing.T, ranges, bad, mostCalls int) {
@@ -537,7 +537,7 @@ func testBatchedFinalization(t *testing.T, ranges, bad, mostCalls int) {
 			}
 			for _, one := range raise {
 				if one.LowWatermark != r.hlc {
-					t.Errorf("a range vouches for %v, want %v", one.LowWatermark, r.hlc)
+					t.Errorf("a range has low watermark %v, want %v", one.LowWatermark, r.hlc)
 				}
 				raised[one.First] = time.Since(began)
 			}
@@ -552,7 +552,7 @@ func testBatchedFinalization(t *testing.T, ranges, bad, mostCalls int) {
 		}
 		for first, at := range raised {
 			if (at >= time.Minute) != (first == uint64(bad)*size && bad < ranges) || at > time.Minute+maxBackoff+time.Second {
-				t.Errorf("the range from %x on vouched after %v", first, at)
+				t.Errorf("the watermark of the range at %x advanced after %v", first, at)
 			}
 		}
 		if calls > mostCalls {

@@ -56,6 +56,6 @@ func TestCodecBoundsTheFrame(t *testing.T) {
 	}
 	in = incomingFrame{maxBytes: len(b) - 1}
 	if err := frames.NewCodec().Unmarshal(pieces, &in); err == nil {
-		t.Error("a frame above the limit was taken")
+		t.Error("a frame above the limit was accepted")
 	}
 }

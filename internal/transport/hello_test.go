@@ -42,11 +42,11 @@ func TestValidateHello(t *testing.T) {
 		case tt.reason == "" && refused != nil, tt.reason != "" && (refused == nil || refused.Reason != tt.reason):
 			t.Errorf("%s: %v", tt.name, refused)
 		case founding != (refused == nil && len(h.ClusterId) == 0):
-			t.Errorf("%s: founding %v", tt.name, founding)
+			t.Errorf("%s: bootstrapping = %v", tt.name, founding)
 		}
 	}
 	if _, refused := self.validateHello(nil); refused == nil {
-		t.Error("no Hello was admitted")
+		t.Error("a nil Hello was accepted")
 	}
 }
 
@@ -125,9 +125,9 @@ func TestUnjoinedNodesMayOnlyBootstrap(t *testing.T) {
 		}
 		expect("both are candidates", "NOT_READY")
 		become(&client, 1, testCluster)
-		expect("the caller is taken in", "NOT_READY")
+		expect("the caller has joined", "NOT_READY")
 		become(&server, 2, testCluster)
-		expect("both are taken in", "")
+		expect("both have joined", "")
 		become(&client, 1, nil)
 		expect("a candidate calls", "WRONG_CLUSTER")
 

@@ -91,7 +91,7 @@ func TestStreamProtocolViolations(t *testing.T) {
 				}
 			}
 			if _, err := p.Call(t.Context(), peerTwo, ping()); err != nil {
-				t.Errorf("others are served no more: %v", err)
+				t.Errorf("the server stopped serving other callers: %v", err)
 			}
 			if st := s.Server.Stats(); st.Requests != 1 {
 				t.Errorf("stats: %+v", st)
@@ -161,7 +161,7 @@ func TestPeerWithWrongProtocol(t *testing.T) {
 			p := NewPool(options(n, testIdentity(1)))
 			begin := time.Now()
 			if _, err := p.Call(t.Context(), peerTwo, ping()); err == nil {
-				t.Error("noise answered")
+				t.Error("a call to a peer with the wrong protocol succeeded")
 			}
 			if d := time.Since(begin); d > 4*time.Second {
 				t.Errorf("took %v", d)
@@ -211,7 +211,7 @@ func TestLengthsAreCheckedBeforeAllocating(t *testing.T) {
 	}
 	runtime.ReadMemStats(&after)
 	if grown := after.TotalAlloc - before.TotalAlloc; grown > 32<<20 {
-		t.Errorf("twenty claims made the server allocate %d bytes", grown)
+		t.Errorf("twenty length prefixes made the server allocate %d bytes", grown)
 	}
 
 	empty := make([]byte, 0, 4<<20)
@@ -221,7 +221,7 @@ func TestLengthsAreCheckedBeforeAllocating(t *testing.T) {
 	runtime.ReadMemStats(&before)
 	in := incomingFrame{maxBytes: 128 << 20}
 	if err := in.Receive(empty); err == nil {
-		t.Error("two million empty requests were taken")
+		t.Error("two million empty requests were accepted")
 	}
 	runtime.ReadMemStats(&after)
 	if grown := after.TotalAlloc - before.TotalAlloc; grown > 1<<20 {
@@ -269,7 +269,7 @@ func sendLengthPrefix(t *testing.T, n *memNet, size uint32) {
 	for {
 		f, err := fr.ReadFrame()
 		if err != nil {
-			t.Fatalf("neither refused nor taken: %v", err)
+			t.Fatalf("the server neither rejected nor read the prefix: %v", err)
 		}
 		switch f := f.(type) {
 		case *http2.HeadersFrame:

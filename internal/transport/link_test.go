@@ -59,13 +59,13 @@ func TestFramesAreBounded(t *testing.T) {
 	}
 	if want := []int{3, 1, 1, 4, 1}; len(frames) != len(want) || frames[0] != 3 || frames[2] != 1 ||
 		len(s.inFlightCalls) != 10 {
-		t.Errorf("frames of %v with %d under way, expected %v with 10", frames, len(s.inFlightCalls), want)
+		t.Errorf("frame sizes %v with %d calls in flight, want %v with 10", frames, len(s.inFlightCalls), want)
 	}
 	for id := range s.inFlightCalls {
 		s.abandon(s.inFlightCalls[id])
 	}
 	if batch := s.takeBatch(); len(batch) != 2 {
-		t.Errorf("%d more, once there was room", len(batch))
+		t.Errorf("batch of %d calls after capacity was freed", len(batch))
 	}
 	if ee := (*ExpiredError)(nil); len(ended) != 1 || !errors.As(ended[0], &ee) || ee.Sent {
 		t.Errorf("an expired one: %v", ended)
@@ -84,7 +84,7 @@ func TestQueueIsBoundedInBytes(t *testing.T) {
 	later := time.Now().Add(time.Hour)
 	alone := newCallWithSize(5000, later)
 	if err := s.submit(alone); err != nil {
-		t.Errorf("one that is larger than the budget may pass alone: %v", err)
+		t.Errorf("an empty queue rejected an oversized call: %v", err)
 	}
 	var oe *OverloadError
 	if err := s.submit(newCallWithSize(1, later)); !errors.As(err, &oe) || oe.Bytes != 5000 {
@@ -98,6 +98,6 @@ func TestQueueIsBoundedInBytes(t *testing.T) {
 		t.Errorf("abandoned: sent %v, open %v", sent, open)
 	}
 	if err := s.submit(newCallWithSize(1, later)); err != nil || s.outstandingBytes != 1 {
-		t.Errorf("once there is room: %v, %d bytes", err, s.outstandingBytes)
+		t.Errorf("after capacity was freed: %v, %d bytes", err, s.outstandingBytes)
 	}
 }

@@ -41,7 +41,7 @@ func testLogPositionsAreReported(t *testing.T, logged *pb.PeerRequest) {
 		t.Helper()
 		for _, want := range wants {
 			if got := <-heard; got != want {
-				t.Errorf("heard %q, want %q", got, want)
+				t.Errorf("got event %q, want %q", got, want)
 			}
 		}
 	}
@@ -70,6 +70,6 @@ func testLogPositionsAreReported(t *testing.T, logged *pb.PeerRequest) {
 	call(logged)
 	expect("2 as 22 is at 201", "1 as 11 is at 101") // reported without a further request
 	if len(heard) > 0 {
-		t.Errorf("heard %q, too", <-heard)
+		t.Errorf("unexpected event %q", <-heard)
 	}
 }

@@ -138,7 +138,7 @@ func TestStoppedPeer(t *testing.T) {
 			t.Errorf("%d expired, %d shed", expired, overloads)
 		}
 		if st := p.Stats(false); st.Queued+st.InFlight != 0 || st.Bytes != 0 || st.Overloads != uint64(overloads) {
-			t.Errorf("expired calls hold their places: %+v", st)
+			t.Errorf("expired calls were not released: %+v", st)
 		}
 		time.Sleep(20 * time.Second) // long enough for the keepalive to time out
 		if p.Stats(false).Streams != 0 {
@@ -147,7 +147,7 @@ func TestStoppedPeer(t *testing.T) {
 		n.host("two").thaw()
 		time.Sleep(3 * time.Second)
 		if _, err := p.Call(t.Context(), peerTwo, ping()); err != nil {
-			t.Errorf("after the peer went on: %v", err)
+			t.Errorf("after the peer resumed: %v", err)
 		}
 	})
 }
@@ -176,7 +176,7 @@ func TestReconnectBacksOff(t *testing.T) {
 		defer again.stop()
 		p.ResetBackoff(peerTwo.ID)
 		if _, err := p.Call(t.Context(), peerTwo, ping()); err != nil {
-			t.Errorf("after Wake: %v", err)
+			t.Errorf("after ResetBackoff: %v", err)
 		}
 		if st := p.Stats(false); st.Connects != 2 || st.Streams != 1 {
 			t.Errorf("stats: %+v", st)
@@ -190,7 +190,7 @@ func TestNewAddressIsTriedAtOnce(t *testing.T) {
 		p := NewPool(options(n, testIdentity(1)))
 		defer p.Close()
 		if _, err := p.Call(t.Context(), peerTwo, ping()); err == nil {
-			t.Fatal("nobody is there")
+			t.Fatal("a call to an address without a listener succeeded")
 		}
 		s := startServer(n, "elsewhere", options(n, testIdentity(2)), echo)
 		defer s.stop()
@@ -220,7 +220,7 @@ func TestCloseFailsCallsAndWaits(t *testing.T) {
 	p.Close()
 	for range cap(errs) {
 		if err := <-errs; !errors.Is(err, ErrClosed) {
-			t.Errorf("a call under way: %v", err)
+			t.Errorf("in-flight call: %v", err)
 		}
 	}
 	if _, err := p.Call(t.Context(), peerTwo, ping()); !errors.Is(err, ErrClosed) {

@@ -61,7 +61,7 @@ func TestProcessStoppedAndKilled(t *testing.T) {
 	line, err := bufio.NewReader(stdout).ReadString('\n')
 	addr, ok := strings.CutPrefix(strings.TrimSpace(line), "listening ")
 	if err != nil || !ok {
-		t.Fatalf("the other process said %q: %v", line, err)
+		t.Fatalf("the subprocess printed %q: %v", line, err)
 	}
 	peer := Peer{ID: NodeID{2}, Addr: addr}
 	p := NewPool(options(nil, testIdentity(1)))
@@ -81,7 +81,7 @@ func TestProcessStoppedAndKilled(t *testing.T) {
 	}
 	signal(t, cmd, syscall.SIGCONT)
 	if _, err := p.Call(timeoutContext(t, time.Minute), peer, ping()); err != nil {
-		t.Errorf("once it goes on: %v", err)
+		t.Errorf("after SIGCONT: %v", err)
 	}
 
 	unanswered := make(chan error, 1)
@@ -100,7 +100,7 @@ func TestProcessStoppedAndKilled(t *testing.T) {
 			t.Errorf("a killed process: %v", err)
 		}
 	case <-time.After(time.Minute):
-		t.Fatal("a killed process held a call")
+		t.Fatal("a call to a killed process did not return")
 	}
 	if _, err := p.Call(timeoutContext(t, time.Minute), peer, ping()); !errors.As(err, &ue) || ue.Sent {
 		t.Errorf("afterwards: %v", err)

@@ -66,10 +66,10 @@ func TestReconnectWaitsForCalls(t *testing.T) {
 		p.Reconnect(t.Context())
 		time.Sleep(time.Second)
 		if open := s.Stats().Streams; open != 2 || ended.Load() != 0 {
-			t.Errorf("%d streams while a call is under way, and %d calls have ended", open, ended.Load())
+			t.Errorf("%d streams while a call is in flight, and %d calls have ended", open, ended.Load())
 		}
 		if err := <-done; err != nil {
-			t.Errorf("the call that was under way: %v", err)
+			t.Errorf("in-flight call: %v", err)
 		}
 		time.Sleep(time.Second)
 		if open := s.Stats().Streams; open != 1 {
@@ -82,7 +82,7 @@ func TestReconnectWaitsForCalls(t *testing.T) {
 		n.mu.Unlock()
 		p.Reconnect(t.Context())
 		if _, err := p.Call(t.Context(), peerTwo, read("x")); err != nil {
-			t.Errorf("a call on the connection that stands: %v", err)
+			t.Errorf("call on the established connection: %v", err)
 		}
 		n.mu.Lock()
 		n.hosts["two"] = host

@@ -65,7 +65,7 @@ func TestExpiredRequestsAreSkipped(t *testing.T) {
 	var batch []*Request
 	for i := range 10 {
 		if !a.reserveSlot(1) {
-			t.Fatal("no room")
+			t.Fatal("reserveSlot failed")
 		}
 		deadline := time.Now().Add(time.Hour)
 		if i%2 == 0 {
@@ -105,9 +105,9 @@ func TestSlowHandlerDoesNotBlockOthers(t *testing.T) {
 
 func TestServerLoadShedding(t *testing.T) {
 	for name, change := range map[string]func(c, s *Options){
-		"of one stream": func(_, s *Options) { s.StreamInFlight = 4 },
-		"in all":        func(_, s *Options) { s.ServerInFlight = 4 },
-		"in bytes":      func(_, s *Options) { s.ServerBytes = 1024 },
+		"per-stream limit":  func(_, s *Options) { s.StreamInFlight = 4 },
+		"server-wide limit": func(_, s *Options) { s.ServerInFlight = 4 },
+		"byte limit":        func(_, s *Options) { s.ServerBytes = 1024 },
 	} {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
@@ -276,7 +276,7 @@ func TestServerCloseDrains(t *testing.T) {
 			t.Errorf("a call while it drains: %v", err)
 		}
 		if err := <-errs; err != nil {
-			t.Errorf("a call under way: %v", err)
+			t.Errorf("in-flight call: %v", err)
 		}
 		if err := <-closed; err != nil {
 			t.Errorf("Close: %v", err)

@@ -51,7 +51,7 @@ func TestLazyContext(t *testing.T) {
 							t.Errorf("ended with %v, want %v; value %v", got.Err(), want.Err(), got.Value(testContextKey{}))
 						}
 						if a, _ := got.Deadline(); !a.Equal(must(want.Deadline())) {
-							t.Errorf("due at %v", a)
+							t.Errorf("wrong deadline: %v", a)
 						}
 					}
 					same()
@@ -63,7 +63,7 @@ func TestLazyContext(t *testing.T) {
 					<-got.Done()
 					same()
 					if child.Err() != got.Err() {
-						t.Errorf("a context that was made from it ended with %v", child.Err())
+						t.Errorf("the child context ended with %v", child.Err())
 					}
 				})
 			})

@@ -48,7 +48,7 @@ func TestWorkersAreReused(t *testing.T) {
 			synctest.Wait()
 		}
 		if len(ids) != 1 {
-			t.Errorf("%d goroutines for functions one after the other", len(ids))
+			t.Errorf("sequential calls used %d goroutines, want 1", len(ids))
 		}
 		wantSizes(t, p, 1, 1)
 	})

@@ -52,11 +52,11 @@ func TestIdleConnectionEviction(t *testing.T) {
 	}
 	busy, busyServer := enter()
 	if err := exchange(clients[1], servers[1]); err == nil {
-		t.Error("the connection that was silent for longest is still there")
+		t.Error("the longest-idle connection was not evicted")
 	}
 	for i, pair := range [][2]net.Conn{{clients[0], servers[0]}, {clients[2], servers[2]}, {busy, busyServer}} {
 		if err := exchange(pair[0], pair[1]); err != nil {
-			t.Errorf("connection %d has gone: %v", i, err)
+			t.Errorf("connection %d was closed: %v", i, err)
 		}
 	}
 	// All connections are now recently active.
@@ -64,18 +64,18 @@ func TestIdleConnectionEviction(t *testing.T) {
 	newcomer := &trackedConn{Conn: one, listener: l}
 	newcomer.lastActive.Store(int64(now + minIdleBeforeEviction - time.Millisecond))
 	if surplus, _ := l.admit(newcomer); surplus != newcomer {
-		t.Error("a busy connection had to go for another")
+		t.Error("an active connection was evicted")
 	}
 	if err := servers[0].Close(); err != nil {
 		t.Fatal(err)
 	}
 	if surplus, _ := l.admit(newcomer); surplus != nil {
-		t.Error("somebody had to go though there was room")
+		t.Error("a connection was evicted below the limit")
 	}
 	next := &trackedConn{Conn: one, listener: l}
 	next.lastActive.Store(newcomer.lastActive.Load())
 	if surplus, why := l.admit(next); surplus != newcomer || why != rejectPortLimit {
-		t.Error("one that has never said anything kept its place")
+		t.Error("a connection that never sent data was not evicted")
 	}
 }
 
@@ -136,7 +136,7 @@ func TestPerAddressConnectionLimit(t *testing.T) {
 				_ = conn.Close()
 			}
 			if len(l.conns) > 0 || len(l.connsByAddr) > 0 {
-				t.Errorf("left are %v, %v", l.conns, l.connsByAddr)
+				t.Errorf("connections still tracked: %v, %v", l.conns, l.connsByAddr)
 			}
 		})
 	}
@@ -173,7 +173,7 @@ func TestHandshakingConnectionsAreEvicted(t *testing.T) {
 	hear(idle, far, 3)
 	client, far, in := enter()
 	if !in {
-		t.Fatal("a handshake that stands still keeps a client out")
+		t.Fatal("a stalled handshake blocked a new client")
 	}
 	hear(client, far, tlsconn.HandshakeRecordType)
 	go func() { _, _ = far.Read(make([]byte, 10)) }()
@@ -182,6 +182,6 @@ func TestHandshakingConnectionsAreEvicted(t *testing.T) {
 	}
 	hear(client, far, 'x')
 	if _, _, in := enter(); in {
-		t.Error("a client that has just finished its handshake had to go for another")
+		t.Error("a client was evicted right after its handshake")
 	}
 }

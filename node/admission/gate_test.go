@@ -77,7 +77,7 @@ func TestEnter(t *testing.T) {
 		}
 	}
 	if requests, bytes := g.InFlight(); requests != 0 || bytes != 0 {
-		t.Errorf("%d requests and %d bytes are still let in", requests, bytes)
+		t.Errorf("%d requests and %d bytes are still in flight", requests, bytes)
 	}
 }
 
@@ -173,7 +173,7 @@ func TestPerUserLimit(t *testing.T) {
 		{"queries", true, &pb.QueryRequest{}, 8, 4, 4},
 		{"scans", true, &pb.ScanRequest{}, 4, 4, 4},
 		{"watches", true, &pb.WatchRequest{}, 4, 4, 4},
-		{"without rights", false, &pb.GetRequest{}, 8, 8, 0},
+		{"permissions disabled", false, &pb.GetRequest{}, 8, 8, 0},
 	} {
 		t.Run(c.name, func(t *testing.T) {
 			g := newGate(c.users)
@@ -197,15 +197,15 @@ func TestPerUserLimit(t *testing.T) {
 				running = nil
 			}
 			if let := enter("greedy", 10); let != c.alone {
-				t.Errorf("alone %d are let in, want %d", let, c.alone)
+				t.Errorf("admitted %d requests without contention, want %d", let, c.alone)
 			}
 			enter("modest", 1)
 			end()
 			if let := enter("greedy", 10); let != c.beside {
-				t.Errorf("beside another user %d are let in, want %d", let, c.beside)
+				t.Errorf("admitted %d requests under contention, want %d", let, c.beside)
 			}
 			if let := enter("modest", 10); let != c.left {
-				t.Errorf("%d of the other user are let in, want %d", let, c.left)
+				t.Errorf("admitted %d requests of the second user, want %d", let, c.left)
 			}
 			end()
 			if requests, _ := g.InFlight(); requests != 0 {

@@ -56,7 +56,7 @@ func TestSlowRequestReports(t *testing.T) {
 				g.ReportIfSlowOrTraced(call, "put", &pb.PutRequest{Key: &pb.ItemKey{PartitionKey: []byte("k")}},
 					began, errors.New("the key is planted"))
 				if told != c.told {
-					t.Fatalf("told %q, want %q", told, c.told)
+					t.Fatalf("reported to %q, want %q", told, c.told)
 				}
 				if told == "" {
 					return
@@ -70,7 +70,7 @@ func TestSlowRequestReports(t *testing.T) {
 				}
 				RecordExplain(call, newExplain("late", ms)) // must not modify the delivered report
 				if len(last.GetExplain().GetReplicas()) != len(c.replicas) {
-					t.Error("what was told has changed")
+					t.Error("the delivered report was modified")
 				}
 			})
 		})

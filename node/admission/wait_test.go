@@ -27,13 +27,13 @@ func TestWaitChangeTakesNoRequestSlot(t *testing.T) {
 		t.Errorf("%d requests count as running", requests)
 	}
 	if _, err := enter(); rpcerr.From(err).Reason != pb.Reason_REASON_OVERLOADED {
-		t.Errorf("one more than there may be: %v", err)
+		t.Errorf("call above the limit: %v", err)
 	}
 	if err := ends[0](errors.New("no luck")); err == nil {
 		t.Error("the error of a call is lost")
 	}
 	if done, err := enter(); err != nil {
-		t.Errorf("when one has ended: %v", err)
+		t.Errorf("call after a slot was freed: %v", err)
 	} else if err := done(nil); err != nil {
 		t.Error(err)
 	}

@@ -36,7 +36,7 @@ func TestWrongClockDoesNotRaiseUpperBound(t *testing.T) {
 	most := causal.NewHLC(begun.Add(2*offset).UnixMilli(), 0)
 	right.Store(1)
 	if err := k.RaiseUpperBound(t.Context(), 0); err != nil || clock.Bound() > most {
-		t.Errorf("set ahead as soon as it was looked at: the bound is %v, %v", clock.Bound(), err)
+		t.Errorf("clock jumped after the first reading: bound %v, %v", clock.Bound(), err)
 	}
 	if err := k.RaiseUpperBound(t.Context(), 0); !errors.Is(err, rpcerr.ErrClockJumped) {
 		t.Errorf("an hour ahead: %v", err)
@@ -44,7 +44,7 @@ func TestWrongClockDoesNotRaiseUpperBound(t *testing.T) {
 	right.Store(1 << 40)
 	wanted := causal.NewHLC(begun.Add(time.Hour).UnixMilli(), 0)
 	if err := k.RaiseUpperBound(t.Context(), wanted); err != nil || clock.Bound() > most || store.HLCBound() > most {
-		t.Errorf("set right before a reading from then is asked for: the bound is %v, %v", clock.Bound(), err)
+		t.Errorf("future timestamp requested after the clock was corrected: bound %v, %v", clock.Bound(), err)
 	}
 }
 

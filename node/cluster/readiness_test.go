@@ -47,9 +47,9 @@ func TestOldGossipIsChecked(t *testing.T) {
 		answers, ready bool // whether the node answers the probe, and what it reports
 		unready        bool
 	}{
-		"old news":      {answers: true, ready: true},
-		"not ready":     {answers: true, unready: true},
-		"gives no sign": {unready: true},
+		"stale gossip": {answers: true, ready: true},
+		"not ready":    {answers: true, unready: true},
+		"no response":  {unready: true},
 	} {
 		r := peerReadiness{verifyCh: make(chan struct{}, 1)}
 		id, other := ring.NodeID{1}, ring.NodeID{2}
@@ -58,7 +58,7 @@ func TestOldGossipIsChecked(t *testing.T) {
 		r.record(id, true, 2)
 		r.recordGossip(id, false, 3)
 		if _, unready := r.notReadySince(id); unready || len(r.verifyCh) != 1 {
-			t.Errorf("%s: unready %v, %d in doubt; want a ready node in doubt", name, unready, len(r.verifyCh))
+			t.Errorf("%s: unready %v, %d probes pending; want a ready node and one probe", name, unready, len(r.verifyCh))
 		}
 		var asked []ring.NodeID
 		r.verify(func(id ring.NodeID) {
@@ -71,7 +71,7 @@ func TestOldGossipIsChecked(t *testing.T) {
 			t.Errorf("%s: unready %v after asking %v, want %v after asking %v alone", name, unready, asked, test.unready, id)
 		}
 		if _, unready := r.notReadySince(other); unready {
-			t.Errorf("%s: a node that gossip called ready isn't", name)
+			t.Errorf("%s: a node that gossip reported as ready is marked not ready", name)
 		}
 		r.verify(func(id ring.NodeID) { t.Errorf("%s: %v is asked again", name, id) }, now)
 	}

@@ -164,7 +164,7 @@ func TestUnknownKeys(t *testing.T) {
 	if _, err := load(t, nil,
 		[]string{"STARLING_ADDR=x:1", "STARLING_DATACENTER=eu", "NO_COLOR=1", "STARLING=1", "PATH=/bin"},
 		""); err != nil {
-		t.Errorf("variables of others: %v", err)
+		t.Errorf("unrelated variables: %v", err)
 	}
 }
 
@@ -382,7 +382,7 @@ func FuzzYAML(f *testing.F) {
 		}
 		if c, err := Load(nil, nil, path); err == nil {
 			if err := c.Validate(); err != nil {
-				t.Errorf("loaded what is not valid: %v", err)
+				t.Errorf("Load returned an invalid configuration: %v", err)
 			}
 		}
 	})

@@ -47,6 +47,6 @@ func TestWindowIsLocal(t *testing.T) {
 	}
 	noon := time.Date(2026, 1, 2, 12, 0, 0, 0, time.UTC)
 	if w.Contains(noon) || !w.Contains(noon.In(time.FixedZone("east", 11*3600))) {
-		t.Error("the zone of a time does not count")
+		t.Error("Contains ignores the time zone")
 	}
 }

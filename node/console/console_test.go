@@ -153,7 +153,7 @@ func TestFingerprintFollowsNodes(t *testing.T) {
 	}
 	c.dead = true
 	if after := serveRequest(h, "GET", "/number").Body.String(); after == first {
-		t.Error("a node has died, and the number is the same")
+		t.Error("the fingerprint did not change when a node died")
 	}
 	if page := serveRequest(h, "GET", "/nodes").Body.String(); !strings.Contains(page, "dead for 4s") {
 		t.Error("the page does not have the dead node")
@@ -205,12 +205,12 @@ func TestAuthentication(t *testing.T) {
 		t.Errorf("%d to %s", w.Code, w.Header().Get("Location"))
 	}
 	if w := serveRequest(h, "GET", "/number"); w.Code != http.StatusForbidden {
-		t.Errorf("the number: %d", w.Code)
+		t.Errorf("/number: status %d", w.Code)
 	}
 	c.refuse = nil
 	serveRequest(h, "GET", "/", func(r *http.Request) { r.AddCookie(&http.Cookie{Name: "__Host-starling", Value: "slt1_x"}) })
 	if len(c.token) != 1 || c.token[0] != "Bearer slt1_x" {
-		t.Errorf("calls show %q", c.token)
+		t.Errorf("authorization metadata = %q", c.token)
 	}
 }
 
@@ -226,7 +226,7 @@ func TestCrossSiteDefenses(t *testing.T) {
 	}
 	if page := w.Body.String(); strings.Contains(page, "style=") || strings.Contains(page, "onclick") ||
 		strings.Contains(page, "<script>") {
-		t.Error("the page has what its policy forbids")
+		t.Error("the page has inline code that its Content-Security-Policy forbids")
 	}
 	for _, path := range []string{"/login", "/logout"} {
 		if w := serveRequest(h, "POST", path,
@@ -343,12 +343,12 @@ func TestDownloadsAreBounded(t *testing.T) {
 		<-w.began
 	}
 	if fifth := serveRequest(h, "GET", target); fifth.Code != http.StatusServiceUnavailable {
-		t.Errorf("the fifth at a time: %d", fifth.Code)
+		t.Errorf("fifth concurrent download: status %d", fifth.Code)
 	}
 	close(w.end)
 	sending.Wait()
 	if next := serveRequest(h, "GET", target); next.Code != http.StatusOK {
-		t.Errorf("after them: %d", next.Code)
+		t.Errorf("download after the others ended: status %d", next.Code)
 	}
 }
 
@@ -472,6 +472,6 @@ func TestForms(t *testing.T) {
 	if page := serveRequest(h, "GET", "/changes",
 		func(r *http.Request) { r.RemoteAddr = "10.0.0.9:4711" }).Body.String(); strings.Contains(page,
 		"<form method=\"post\" action=\"/changes") {
-		t.Error("there are forms that don't count")
+		t.Error("the page shows forms that this client may not submit")
 	}
 }

@@ -17,7 +17,7 @@ func TestFormatValue(t *testing.T) {
 		{"text", "hello", "text", "hello", false},
 		{"empty", "", "text", "", false},
 		{"JSON", `{"a":[1]}`, "JSON", "{\n  \"a\": [\n    1\n  ]\n}", false},
-		{"characters that take room", strings.Repeat("<", 30), "text", strings.Repeat("<", 20), true},
+		{"characters that need escaping", strings.Repeat("<", 30), "text", strings.Repeat("<", 20), true},
 		{"not quite JSON", `{"a":`, "text", `{"a":`, false},
 		{"bytes", "\x00\x01", "bytes", "00000000  00 01                                             |..|\n", false},
 		{"long text", strings.Repeat("ü", 60), "text", strings.Repeat("ü", 50), true},

@@ -24,11 +24,11 @@ func TestInjectedFaultEnds(t *testing.T) {
 		}
 		began := time.Now()
 		if _, err := c.Write([]byte("a")); err != nil || time.Since(began) != 0 {
-			t.Errorf("before it begins: %v after %v", err, time.Since(began))
+			t.Errorf("write before the fault: %v after %v", err, time.Since(began))
 		}
 		time.Sleep(2 * time.Second)
 		if err := d.scheduleFault(true, 0, time.Second); !errors.Is(err, errFaultActive) {
-			t.Errorf("a second one: %v", err)
+			t.Errorf("scheduling a second fault: %v", err)
 		}
 		if _, err := client.Write([]byte("b")); err != nil || time.Since(began) != 2*time.Second {
 			t.Errorf("a client: %v after %v", err, time.Since(began))
@@ -37,7 +37,7 @@ func TestInjectedFaultEnds(t *testing.T) {
 			t.Fatal(err)
 		}
 		if _, err := c.Write([]byte("c")); !errors.Is(err, os.ErrDeadlineExceeded) {
-			t.Errorf("behind its deadline: %v", err)
+			t.Errorf("write past its deadline: %v", err)
 		}
 		if err := c.SetWriteDeadline(time.Time{}); err != nil {
 			t.Fatal(err)

@@ -70,7 +70,7 @@ func TestSessionLimitsCallsInFlight(t *testing.T) {
 	const beyond = 10
 	begun := s.admit(gets(0, maxSessionCalls+beyond))
 	if len(begun) != maxSessionCalls {
-		t.Fatalf("%d calls are begun", len(begun))
+		t.Fatalf("admitted %d calls", len(begun))
 	}
 	refused, _ := takeAll(t, s)
 	if len(refused) != beyond {
@@ -84,11 +84,11 @@ func TestSessionLimitsCallsInFlight(t *testing.T) {
 	// A call's slot is released as soon as its reply is dequeued for sending.
 	s.enqueueReply(begun[0], &pb.SessionReply{Id: begun[0].GetId()})
 	if len(s.admit(gets(5000, 1))) != 0 {
-		t.Error("a call is begun though its place is taken")
+		t.Error("a call was admitted before a slot was released")
 	}
 	takeAll(t, s)
 	if len(s.admit(gets(5000, 2))) != 1 {
-		t.Error("no place is free though a call is answered")
+		t.Error("dequeuing a reply did not release its slot")
 	}
 }
 
@@ -116,7 +116,7 @@ func TestSessionFrames(t *testing.T) {
 		t.Errorf("%d replies in %d frames", len(replies), frames)
 	}
 	if s.queuedBytes != 0 || len(s.inFlight) != maxSessionCalls-6 {
-		t.Errorf("%d bytes wait, %d calls are under way", s.queuedBytes, len(s.inFlight))
+		t.Errorf("%d bytes are queued, %d calls are in flight", s.queuedBytes, len(s.inFlight))
 	}
 }
 
@@ -140,7 +140,7 @@ func TestSessionRepliesAreBounded(t *testing.T) {
 		s.enqueueReply(c, large(c))
 	}
 	if s.queuedBytes > maxSessionReplyBytes+maxSessionCalls*smallReplyBytes {
-		t.Errorf("%d bytes wait", s.queuedBytes)
+		t.Errorf("%d bytes are queued", s.queuedBytes)
 	}
 	replies, _ := takeAll(t, s)
 	count := make(map[pb.Reason]int)
@@ -182,7 +182,7 @@ func TestRepliesOfAllSessionsAreBounded(t *testing.T) {
 	const firstReplies = 2 * 901 << 10 // the last two sessions each queue one reply over the limit
 	if held := node.queuedReplyBytes.Load(); held > maxNodeReplyBytes+int64(refused)*smallReplyBytes+firstReplies ||
 		held < maxNodeReplyBytes*9/10 {
-		t.Errorf("%d bytes wait, of %d", held, maxNodeReplyBytes)
+		t.Errorf("%d bytes are queued, limit %d", held, maxNodeReplyBytes)
 	}
 	if want := 12*30 - maxNodeReplyBytes/(900<<10); refused < want-2 || refused > want+2 {
 		t.Errorf("%d refused, want about %d", refused, want)
@@ -193,7 +193,7 @@ func TestRepliesOfAllSessionsAreBounded(t *testing.T) {
 		s.shutdown()
 	}
 	if held := node.queuedReplyBytes.Load(); held != 0 {
-		t.Errorf("%d bytes wait for sessions that have ended", held)
+		t.Errorf("%d bytes are still queued for ended sessions", held)
 	}
 }
 
@@ -236,14 +236,14 @@ func TestSessionDrains(t *testing.T) {
 	begun := s.admit(gets(0, 2))
 	s.drain()
 	if len(s.admit(gets(10, 1))) != 0 {
-		t.Error("a call is begun though the session drains")
+		t.Error("a draining session admitted a call")
 	}
 	if replies, _ := takeAll(t, s); len(replies) != 1 || reasonOfReply(replies[0]) != pb.Reason_REASON_NOT_READY {
 		t.Errorf("%v", replies)
 	}
 	for i, c := range begun {
 		if _, _, drained := s.nextFrame(); drained {
-			t.Fatalf("drained with %d calls under way", len(begun)-i)
+			t.Fatalf("drained with %d calls in flight", len(begun)-i)
 		}
 		s.enqueueReply(c, &pb.SessionReply{Id: c.GetId()})
 		if frame, _, drained := s.nextFrame(); drained || len(frame.GetReplies()) != 1 {
@@ -254,7 +254,7 @@ func TestSessionDrains(t *testing.T) {
 		t.Error("not drained though all is answered")
 	}
 	if len(s.admit(gets(20, 1))) != 0 || len(s.replyQueue) != 0 {
-		t.Error("a call is taken though the session is over")
+		t.Error("a drained session accepted a call")
 	}
 }
 

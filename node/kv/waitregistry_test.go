@@ -40,12 +40,12 @@ func TestWaitsCountOnlyLaterReads(t *testing.T) {
 		now = 2 // the in-flight read misses this write
 		second := await(2)
 		if got := <-first; got != 2 {
-			t.Errorf("the first caller is told of %d", got)
+			t.Errorf("the first waiter got version %d", got)
 		}
 		time.Sleep(10 * time.Second)
 		select {
 		case got := <-second:
-			t.Fatalf("nothing has changed since the second caller came, and it is told of %d", got)
+			t.Fatalf("the second waiter got version %d although nothing changed", got)
 		default:
 		}
 		before := reads
@@ -53,16 +53,16 @@ func TestWaitsCountOnlyLaterReads(t *testing.T) {
 		w.OnAccepted(causal.ItemKey{Bucket: 1, Partition: []byte("other")})
 		w.OnAccepted(item)
 		if got := <-second; got != 3 || reads != before+1 {
-			t.Errorf("it is told of %d after %d reads", got, reads-before)
+			t.Errorf("the second waiter got version %d after %d reads", got, reads-before)
 		}
 		ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
 		defer cancel()
 		if found, err := w.await(ctx, item, causal.Dot{HLC: 3}, read); found != nil || err != nil {
-			t.Errorf("at the end of its time a caller is told %v, %v", found, err)
+			t.Errorf("a timed-out waiter got %v, %v", found, err)
 		}
 		w.pollers.Wait()
 		if w.numItems.Load() != 0 || len(w.items) != 0 {
-			t.Errorf("%d items are left that nobody waits for", len(w.items))
+			t.Errorf("%d items remain registered without waiters", len(w.items))
 		}
 	})
 }

@@ -32,14 +32,14 @@ func TestRelayOfferAndTakeInAnyOrder(t *testing.T) {
 		synctest.Wait()
 		r.offer(d, want, 2)
 		if <-got != want {
-			t.Error("who came first got another write")
+			t.Error("the early request got the wrong write")
 		}
 		if r.bufferedBytes != 10 {
 			t.Errorf("%d bytes are held for the second", r.bufferedBytes)
 		}
 		take()
 		if <-got != want || r.bufferedBytes != 0 || len(r.entries) != 0 {
-			t.Errorf("%d bytes in %d writes are held for nobody", r.bufferedBytes, len(r.entries))
+			t.Errorf("%d bytes in %d writes are still buffered after the last request", r.bufferedBytes, len(r.entries))
 		}
 	})
 }
@@ -58,7 +58,7 @@ func TestRelaysAreBounded(t *testing.T) {
 		}
 		start := time.Now()
 		if _, err := r.take(t.Context(), causal.Digest{5}); err == nil || time.Since(start) != relayTimeout {
-			t.Errorf("what had no room: %v after %v", err, time.Since(start))
+			t.Errorf("take of a write that did not fit: %v after %v", err, time.Since(start))
 		}
 		time.Sleep(time.Millisecond)
 		r.offer(causal.Digest{7}, writeRequest(1), 1)
@@ -71,7 +71,7 @@ func TestRelaysAreBounded(t *testing.T) {
 			_, _ = r.take(ctx, causal.Digest{8, byte(i), byte(i >> 8)}) // returns immediately because ctx is canceled
 		}
 		if len(r.entries) != maxBufferedRelays || len(r.evictionQueue) != maxBufferedRelays {
-			t.Errorf("%d places for writes that are to come, want %d", len(r.entries), maxBufferedRelays)
+			t.Errorf("%d entries await writes, want %d", len(r.entries), maxBufferedRelays)
 		}
 	})
 }

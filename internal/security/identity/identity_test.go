@@ -30,7 +30,7 @@ func newAuthority(t *testing.T, cluster string) (*Authority, *x509.CertPool) {
 		t.Fatal(err)
 	}
 	if a.Cluster() != cluster {
-		t.Errorf("the CA is that of %q", a.Cluster())
+		t.Errorf("the CA belongs to cluster %q", a.Cluster())
 	}
 	roots := x509.NewCertPool()
 	roots.AddCert(a.cert)
@@ -73,7 +73,7 @@ func TestTrustPolicyVerify(t *testing.T) {
 		{"other CA", theirs.mustIssue(t, n4), Node, 0, "not signed by a CA in ca.crt"},
 		{"other cluster", ours.mustIssue(t, Name{"test", Node, "n4"}), Node, 0, `for cluster "test", expected "shop"`},
 		{"expired", ours.mustIssue(t, n4), Node, 25 * time.Hour, "expired at 2030-01-03T12:00:00Z (current time: 2030-01-03T13:00:00Z"},
-		{"to come", ours.mustIssue(t, n4), Node, -2 * time.Hour, "check the clocks of both machines"},
+		{"not yet valid", ours.mustIssue(t, n4), Node, -2 * time.Hour, "check the clocks of both machines"},
 	} {
 		holder, err := at(c.after).Verify(c.shown, c.kind)
 		switch {
@@ -151,7 +151,7 @@ func TestCovers(t *testing.T) {
 		{Name{"shop", User, "n4"}, "n4", false}, {Name{}, "", false},
 	} {
 		if c.of.MatchesNode(c.node) != c.want {
-			t.Errorf("%v covers %q: %v", c.of, c.node, !c.want)
+			t.Errorf("%v.MatchesNode(%q) = %v", c.of, c.node, !c.want)
 		}
 	}
 }
@@ -193,9 +193,9 @@ func TestLoadAuthorityFromBundle(t *testing.T) {
 		}
 	}
 	if _, err := LoadAuthority(first.Cert, second.Key); err == nil {
-		t.Error("a key serves a CA that is not its own")
+		t.Error("loaded a CA with another CA's key")
 	}
 	if _, err := LoadAuthority([]byte("nothing"), second.Key); err == nil {
-		t.Error("a CA without a certificate")
+		t.Error("loaded a CA without a certificate")
 	}
 }

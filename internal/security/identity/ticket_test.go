@@ -55,7 +55,7 @@ func FuzzParseTicket(f *testing.F) {
 	f.Add([]byte("slj1_AAAAAAAA"))
 	f.Fuzz(func(t *testing.T, text []byte) {
 		if read, err := ParseTicket(text); err == nil && read.Encode() != string(bytes.TrimSpace(text)) {
-			t.Errorf("%q has another form, too", text)
+			t.Errorf("%q was accepted but is not the canonical encoding", text)
 		}
 	})
 }

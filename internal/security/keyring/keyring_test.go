@@ -38,7 +38,7 @@ func TestKeyActivation(t *testing.T) {
 		k, ok := c.ring.Active(now)
 		if k.Secret[0] != c.inUse || ok != (c.inUse > 0) || len(c.ring.AcceptedKeys(now, fading)) != c.valid ||
 			c.ring.KeyRequired(now, fading) != c.alone {
-			t.Errorf("after %v, with %d keys: %d is in use, %d are valid, alone: %v", c.at, len(c.ring),
+			t.Errorf("after %v, with %d keys: key %d is active, %d are accepted, key required: %v", c.at, len(c.ring),
 				k.Secret[0], len(c.ring.AcceptedKeys(now, fading)), c.ring.KeyRequired(now, fading))
 		}
 	}
@@ -62,7 +62,7 @@ func TestUnionIsOrderIndependent(t *testing.T) {
 			rings[at] = rings[at].Union(all[i], all[rng.IntN(len(all))])
 		}
 		if got := rings[2].Union(rings[0]...).Union(rings[1]...); !slices.Equal(got, want) {
-			t.Fatal("the order of meeting counts")
+			t.Fatal("the result depends on the merge order")
 		}
 	}
 }
@@ -77,6 +77,6 @@ func TestDerivedKeysDiffer(t *testing.T) {
 		t.Errorf("%x and %x", a, b)
 	}
 	if _, err := New(startTime, bytes.NewReader(nil)); err == nil {
-		t.Error("a key without randomness")
+		t.Error("New succeeded with an empty random source")
 	}
 }

@@ -39,6 +39,6 @@ func TestSecretIsRedacted(t *testing.T) {
 		}
 	}
 	if l.hidden.Reveal() != marked || (Text{}).Reveal() != "" {
-		t.Error("the text is lost")
+		t.Error("Reveal did not return the original text")
 	}
 }

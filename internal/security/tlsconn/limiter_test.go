@@ -38,7 +38,7 @@ func TestIdleHandshakesHoldNoSlot(t *testing.T) {
 		}
 	}
 	if late.Load() > 0 || len(l.HandshakeLimiter.sem) > 0 {
-		t.Errorf("%d were given up, %d have a turn", late.Load(), len(l.HandshakeLimiter.sem))
+		t.Errorf("%d handshakes were rejected, %d hold a slot", late.Load(), len(l.HandshakeLimiter.sem))
 	}
 
 	for _, first := range [][]byte{nil, {HandshakeRecordType}} {
@@ -49,7 +49,7 @@ func TestIdleHandshakesHoldNoSlot(t *testing.T) {
 		}
 		before := late.Load()
 		if _, err := l.Accept(near); err == nil || late.Load() != before+1 {
-			t.Errorf("a handshake that stands still after %d bytes: %v, %d were given up", len(first), err, late.Load())
+			t.Errorf("handshake stalled after %d bytes: %v, %d rejected", len(first), err, late.Load())
 		}
 		_, _ = near.Close(), far.Close()
 	}
@@ -70,10 +70,10 @@ func TestHandshakesWaitForSlot(t *testing.T) {
 		err := b.acquire()
 		b.reportIfRejected(err)
 		if !errors.Is(err, errTooManyHandshakes) || refused != 1 {
-			t.Errorf("without a turn: %v, %d", err, refused)
+			t.Errorf("without a free slot: %v, %d rejected", err, refused)
 		}
 		if err := b.acquire(); err != nil {
-			t.Errorf("with one: %v", err)
+			t.Errorf("with a free slot: %v", err)
 		}
 	})
 }

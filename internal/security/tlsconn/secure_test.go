@@ -128,7 +128,7 @@ func TestModes(t *testing.T) {
 				t.Errorf("with TLS: %v", secured)
 			}
 			if c.secured && (said != "n1" || known.Identity.Name != "n2") {
-				t.Errorf("the server knows %q, and the client %q", said, known.Identity)
+				t.Errorf("the server sees peer %q, the client sees peer %q", said, known.Identity)
 			}
 		})
 	}
@@ -258,11 +258,11 @@ func TestCloseUntrusted(t *testing.T) {
 	}
 	server.CloseUntrusted()
 	if !answers("n1") || !answers("n3") {
-		t.Error("a connection ended though its certificate is believed")
+		t.Error("a connection with a trusted certificate was closed")
 	}
 	believed = "n3"
 	server.CloseUntrusted()
 	if answers("n1") || !answers("n3") {
-		t.Error("want an end of the connection of n1 alone")
+		t.Error("want only n1's connection to be closed")
 	}
 }

@@ -80,28 +80,28 @@ func TestOneWayPartition(t *testing.T) {
 			}
 		}
 		if _, err := near.Read(make([]byte, 1)); err != nil {
-			t.Errorf("against the cut: %v", err)
+			t.Errorf("read in the open direction: %v", err)
 		}
 		if _, err := far.Read(make([]byte, 1)); !errors.Is(err, os.ErrDeadlineExceeded) {
-			t.Errorf("over the cut: %v", err)
+			t.Errorf("read in the blocked direction: %v", err)
 		}
 		_, _ = ta.WriteTo([]byte("x"), b)
 		_, _ = tb.WriteTo([]byte("x"), a)
 		if len(tb.packets) != 0 || len(ta.packets) != 1 {
-			t.Errorf("%d came with the cut, %d against it", len(tb.packets), len(ta.packets))
+			t.Errorf("%d packets arrived in the blocked direction, %d in the open one", len(tb.packets), len(ta.packets))
 		}
 		start := time.Now()
 		_, err = tb.DialTimeout(a, time.Second)
 		var op *net.OpError
 		if !errors.As(err, &op) || !errors.Is(err, os.ErrDeadlineExceeded) || time.Since(start) != time.Second {
-			t.Errorf("dialling over a cut: %v after %s", err, time.Since(start))
+			t.Errorf("dial across the partition: %v after %s", err, time.Since(start))
 		}
 		n.Heal()
 		if err := far.SetDeadline(time.Time{}); err != nil {
 			t.Error(err)
 		}
 		if _, err := far.Read(make([]byte, 1)); err != nil {
-			t.Errorf("what was sent over the cut is lost: %v", err)
+			t.Errorf("data sent during the partition was lost: %v", err)
 		}
 		if _, err := tb.DialTimeout(a, time.Second); err != nil {
 			t.Errorf("healed: %v", err)
@@ -118,13 +118,13 @@ func TestKillAndRestart(t *testing.T) {
 		}
 		n.Kill(b)
 		if _, err := near.Write([]byte("x")); err == nil {
-			t.Error("wrote to the dead")
+			t.Error("a write to a killed node succeeded")
 		}
 		if _, err := ta.DialTimeout(b, time.Second); !errors.Is(err, syscall.ECONNREFUSED) {
-			t.Errorf("dialling the dead: %v", err)
+			t.Errorf("dial to a killed node: %v", err)
 		}
 		if _, err := tb.WriteTo([]byte("x"), a); err == nil {
-			t.Error("the dead spoke")
+			t.Error("a killed node sent a packet")
 		}
 		if err := tb.Shutdown(); err != nil {
 			t.Fatal(err)
@@ -156,7 +156,7 @@ func TestQueuesAreBounded(t *testing.T) {
 		}
 	}
 	if len(from.network.conns) != 2*backlog {
-		t.Errorf("%d ends are kept", len(from.network.conns))
+		t.Errorf("the network tracks %d connection ends", len(from.network.conns))
 	}
 	if err := to.Shutdown(); err != nil {
 		t.Fatal(err)

@@ -8,7 +8,7 @@ func TestBuffers(t *testing.T) {
 	for _, test := range []struct{ length, room int }{{0, 1 << 10}, {1, 1 << 10}, {1 << 10, 1 << 10}, {1<<10 + 1, 2 << 10}, {1 << 20, 1 << 20}, {1<<20 + 1, 1<<20 + 1}} {
 		b := p.Get(test.length)
 		if len(*b) != test.length || cap(*b) != test.room {
-			t.Errorf("%d bytes are wanted: got %d, with room for %d", test.length, len(*b), cap(*b))
+			t.Errorf("Get(%d) returned length %d, capacity %d", test.length, len(*b), cap(*b))
 		}
 		p.Put(b)
 	}
@@ -21,7 +21,7 @@ func TestBuffers(t *testing.T) {
 	p.Put(&odd) // a foreign buffer must not be returned for a 4096-byte request
 	for range 3 {
 		if b := p.Get(4096); cap(*b) != 4096 {
-			t.Errorf("got room for %d bytes", cap(*b))
+			t.Errorf("got capacity %d", cap(*b))
 		}
 	}
 }

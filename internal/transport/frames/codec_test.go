@@ -33,7 +33,7 @@ func TestWalk(t *testing.T) {
 		{"nothing", nil, 0, nil, nil},
 		{"items", frame("a", "", "bc"), 3, nil, []string{"a", "", "bc"}},
 		{"one too many", frame("a", "b", "c"), 2, ErrTooLarge, []string{"a", "b"}},
-		{"what is no message counts, and is not shown", append(frame("a"), number...), 2, nil, []string{"a"}},
+		{"scalar fields count but are not visited", append(frame("a"), number...), 2, nil, []string{"a"}},
 		{"unknown fields count", append(bytes.Clone(number), number...), 1, ErrTooLarge, nil},
 		{"cut short", frame("abc")[:3], 2, ErrMalformed, nil},
 		{"no tag", []byte{0x80}, 2, ErrMalformed, nil},
@@ -44,7 +44,7 @@ func TestWalk(t *testing.T) {
 			var seen []string
 			err := WalkFields(test.b, test.most, func(num protowire.Number, item []byte) error {
 				if num != 1 {
-					t.Errorf("field %d is shown", num)
+					t.Errorf("visited field %d", num)
 				}
 				seen = append(seen, string(item))
 				if string(item) == "stop" {
@@ -104,7 +104,7 @@ func TestCodec(t *testing.T) {
 		t.Errorf("%v, %v", &got, err)
 	}
 	if c.Name() != "proto" {
-		t.Errorf("the codec calls itself %q", c.Name())
+		t.Errorf("codec name = %q", c.Name())
 	}
 }
 
@@ -125,11 +125,11 @@ func TestFrames(t *testing.T) {
 			measured := SizedMessage{Message: want}
 			data, err := c.Marshal(&measured)
 			if err != nil || measured.Size != len(plain) || !bytes.Equal(data.Materialize(), plain) {
-				t.Fatalf("%T is encoded otherwise, in %d bytes instead of %d, %v", want, measured.Size, len(plain), err)
+				t.Fatalf("%T encodes differently: %d bytes, want %d, %v", want, measured.Size, len(plain), err)
 			}
 			got := want.ProtoReflect().New().Interface()
 			if err := c.Unmarshal(data, got); err != nil || !proto.Equal(got, want) {
-				t.Errorf("%T is decoded otherwise: %v", want, err)
+				t.Errorf("%T decodes differently: %v", want, err)
 			}
 			data.Free()
 		}
@@ -153,7 +153,7 @@ func TestBatchSize(t *testing.T) {
 		}
 	}
 	if count, _ := BatchSize([]int{1}, 0, 10, func(size int) int { return size }); count != 0 {
-		t.Error("a message is sent though there is room for none")
+		t.Error("the batch is not empty despite a count limit of 0")
 	}
 }
 
@@ -176,10 +176,10 @@ func FuzzWalk(f *testing.F) {
 		items := 0
 		err := WalkFields(b, most, func(protowire.Number, []byte) error { items++; return nil })
 		if items > most {
-			t.Errorf("%d items shown, at most %d are let pass", items, most)
+			t.Errorf("visited %d items, want at most %d", items, most)
 		}
 		if err != nil && !errors.Is(err, ErrTooLarge) && !errors.Is(err, ErrMalformed) {
-			t.Errorf("an error of no kind: %v", err)
+			t.Errorf("unexpected error: %v", err)
 		}
 	})
 }
@@ -199,7 +199,7 @@ func TestRawMessage(t *testing.T) {
 	data.Free() // as gRPC does
 	var got pb.GetRequest
 	if err := a.Decode(&got); err != nil || a.Len() != size || !proto.Equal(&got, want) {
-		t.Errorf("%d bytes of %d arrived, and are decoded otherwise: %v", a.Len(), size, err)
+		t.Errorf("got %d bytes, want %d and an equal message: %v", a.Len(), size, err)
 	}
 	a.Free()
 }
@@ -215,14 +215,14 @@ func TestTrackedMessage(t *testing.T) {
 		}
 		want, err := proto.Marshal(m)
 		if err != nil || !bytes.Equal(got.Materialize(), want) {
-			t.Errorf("%d bytes are encoded otherwise, %v", size, err)
+			t.Errorf("a message of %d bytes encodes differently, %v", size, err)
 		}
 		if size > 10_000 && left != 0 {
-			t.Error("told before they have left")
+			t.Error("OnRelease was called before the buffer was freed")
 		}
 		got.Free()
 		if left != 1 {
-			t.Errorf("told %d times of %d bytes", left, size)
+			t.Errorf("OnRelease was called %d times for %d bytes", left, size)
 		}
 	}
 }

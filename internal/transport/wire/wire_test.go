@@ -52,7 +52,7 @@ func compareEncoders(t *testing.T, m proto.Message, maps bool) {
 		t.Fatal(err)
 	}
 	if size := Size(m); size != len(want) {
-		t.Fatalf("%v has %d bytes, and is said to have %d", m, len(want), size)
+		t.Fatalf("%v has %d bytes, but Size returns %d", m, len(want), size)
 	}
 	got := make([]byte, len(want))
 	if err := Encode(got, m); err != nil {
@@ -135,7 +135,7 @@ func TestRandomMessages(t *testing.T) {
 			t.Fatal(err)
 		}
 		if !proto.Equal(compareDecoders(t, kind, b), m) {
-			t.Fatalf("%v is not itself again", m)
+			t.Fatalf("%v did not survive a round trip", m)
 		}
 		if len(b) > 0 {
 			at := r.IntN(len(b))
@@ -186,7 +186,7 @@ func TestOwnership(t *testing.T) {
 	for _, field := range [][]byte{w.GetItem().GetPartitionKey(), w.GetItem().GetSortKey(), w.GetState()} {
 		_ = append(field, "xxxxxxxxxx"...)
 		if cap(field) != len(field) {
-			t.Errorf("%q has room behind it", field)
+			t.Errorf("%q has spare capacity", field)
 		}
 	}
 	if !proto.Equal(&got, in) {
@@ -216,7 +216,7 @@ func TestEncodeRejectsInvalidUTF8(t *testing.T) {
 		&pb.Frame{Replies: []*pb.PeerReply{{Error: &pb.PeerError{Message: "\xff"}}}}, &pb.GetRequest{Bucket: "\xff"},
 	} {
 		if _, err := proto.Marshal(m); err == nil {
-			t.Fatalf("the generated code takes %v", m)
+			t.Fatalf("the generated code accepts %v", m)
 		}
 		if err := Encode(make([]byte, Size(m)), m); err == nil {
 			t.Errorf("%v is encoded", m)
