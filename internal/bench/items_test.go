@@ -43,7 +43,8 @@ func TestZipfian(t *testing.T) {
 	const draws = 200_000
 	drawn := counts(t, Zipfian, newItems(t, 1000, false), draws)
 	hottest := slices.Index(drawn, slices.Max(drawn))
-	// The hottest rank gets 1 in 26 accesses, and other ranks hash to the same item.
+	// The most popular rank gets 1 in 26 accesses. Its item gets slightly more, because other ranks
+	// hash to that item too.
 	if share := float64(drawn[hottest]) / draws; share < 1/zipfRanksZeta() || share > 1.1/zipfRanksZeta() {
 		t.Errorf("the most popular item got %.4f of the draws, want a little more than %.4f", share, 1/zipfRanksZeta())
 	}

@@ -114,7 +114,7 @@ func longerThan(r *Result, edge float64) (n uint64) {
 	return n
 }
 
-// A target that is too slow for the rate leaves scheduled operations unstarted.
+// If the target cannot keep up with the request rate, overdue operations count as NotStarted.
 func TestUnstartedOperations(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var under, most atomic.Int64
@@ -133,7 +133,8 @@ func TestUnstartedOperations(t *testing.T) {
 	})
 }
 
-// Unstarted operations are counted without generating each of them.
+// At a very high rate, the runner must compute the number of unstarted operations, because
+// generating each one would take too long.
 func TestExcessiveRate(t *testing.T) {
 	for _, even := range []bool{true, false} {
 		synctest.Test(t, func(t *testing.T) {
@@ -236,7 +237,8 @@ func TestOptionsAreChecked(t *testing.T) {
 	}
 }
 
-// TestEveryInsertIsAcknowledged checks that every insert is acknowledged, whatever its outcome.
+// TestEveryInsertIsAcknowledged checks that the runner acknowledges failed inserts to the key space
+// too. Otherwise one failure would stop NumStored from growing.
 func TestEveryInsertIsAcknowledged(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		items, fail := newItems(t, 100, false), rand.New(rand.NewPCG(1, 1))

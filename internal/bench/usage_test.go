@@ -53,8 +53,8 @@ func TestSelfMetrics(t *testing.T) {
 	}
 }
 
-// newSample returns a node's sample with the given CPU time, and the bytes allocated at its two
-// scrapes.
+// newSample returns a node's sample with the given process start time and CPU time. The last two
+// arguments are the allocated bytes at the first and second scrape.
 func newSample(node string, start, cpu, first, again float64) NodeSample {
 	at := func(allocated float64) Metrics {
 		return Metrics{
@@ -66,8 +66,8 @@ func newSample(node string, start, cpu, first, again float64) NodeSample {
 }
 
 func TestUsageOfProcesses(t *testing.T) {
-	// Two processes start within the same clock tick, as happens with scripts. The third starts
-	// later.
+	// n1 and n2 have the same start time, as when a script launches them, but must count as
+	// separate processes.
 	u := NewUsage(
 		[]NodeSample{
 			newSample("n1", 100, 10, 500, 501), newSample("n2", 100, 11, 700, 701),
@@ -157,7 +157,7 @@ func TestCost(t *testing.T) {
 		return out
 	}
 	is := func(figure *float64, want float64) bool { return figure != nil && math.Abs(*figure-want) < 1e-9 }
-	// The second and third nodes run an older release.
+	// The second and third nodes lack the flushed bytes metric, as older releases do.
 	u := NewUsage(
 		samples(Metrics{metricFsyncs: 5, metricFlushedBytes: 7, metricWALBytes: 0},
 			Metrics{metricFsyncs: 6, metricWALBytes: 0}, Metrics{metricFsyncs: 0, metricWALBytes: 0}),

@@ -12,8 +12,8 @@ import (
 	"github.com/starling-db/starling/internal/cli/render"
 )
 
-// list returns the only cluster in the archive. It checks that restore accepts the first and the
-// last second of each range, and rejects the second before it.
+// list runs "backup list" and returns the only cluster in the output. It also checks that restore
+// accepts both ends of each listed range and rejects the second before the range.
 func (c backedUpCluster) list(t *testing.T) listedCluster {
 	t.Helper()
 	var clusters []listedCluster

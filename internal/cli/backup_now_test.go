@@ -85,7 +85,8 @@ func (c backedUpCluster) restorable(t *testing.T) (ranges []struct{ From, Until 
 
 func truncate(path string) error { return os.Truncate(path, 10) }
 
-// TestBackupNowAfterLoss checks that status and doctor notice a loss, and that backup now recovers.
+// TestBackupNowAfterLoss checks that "backup status" and "doctor" report lost archive objects, and
+// that "backup now" makes the data restorable again.
 func TestBackupNowAfterLoss(t *testing.T) {
 	long.Test(t)
 	for name, loss := range map[string]struct {
@@ -179,7 +180,8 @@ func TestBackupNowRefuses(t *testing.T) {
 	})
 }
 
-// The first log object of an idle node after a loss ends after the request for the full backup.
+// "backup now" must succeed right after the log was lost, even though an idle node's next log
+// object ends only after the backup was requested.
 func TestBackupNowRightAfterLossInAnIdleCluster(t *testing.T) {
 	withBackedUpCluster(t, func(t *testing.T, c backedUpCluster) {
 		for i := range 5 {

@@ -24,8 +24,9 @@ import (
 	pb "github.com/starling-db/starling/proto/starling/v1"
 )
 
-// privateS3 starts a store with a private CA. It accepts only the key of a mock container agent,
-// which the environment then points to.
+// privateS3 starts a fake S3 server whose certificate has a private CA. The server accepts only the
+// access key issued by a fake container credentials agent. privateS3 points the AWS environment
+// variables at that agent.
 func privateS3(t *testing.T) (endpoint, caFile string) {
 	agent := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
 		_, _ = io.WriteString(w, `{"AccessKeyId":"role","SecretAccessKey":"dummy"}`)

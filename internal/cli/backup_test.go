@@ -18,7 +18,8 @@ import (
 	"github.com/starling-db/starling/test/memcluster"
 )
 
-// TestBackupInit creates an archive twice, and tries keys that do not belong to it.
+// TestBackupInit checks that "backup init" is idempotent and rejects a key that does not belong to
+// the archive.
 func TestBackupInit(t *testing.T) {
 	dir := t.TempDir()
 	t.Chdir(dir)

@@ -93,8 +93,8 @@ func checkBench(t *testing.T, r benchReport, w bench.Workload) {
 	}
 }
 
-// benchSiblings checks that loading twice and updating create siblings only through concurrent
-// writes.
+// benchSiblings checks that a benchmark with one client creates no siblings, even if it loads the
+// same bucket twice.
 func benchSiblings(t *testing.T, addr string) {
 	for range 2 {
 		r := cli{}.runBench(t, "--addr", addr, "--workload", "w", "--bucket", "kept", "--conflict", "siblings",

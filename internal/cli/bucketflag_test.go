@@ -31,7 +31,8 @@ var bucketCommands = map[string]struct{ args, evidence string }{
 	"index list":       {"", `"bucket":"probe"`},
 }
 
-// TestEveryBucketCommandAcceptsTheFlag walks the command tree, so that it covers future commands.
+// TestEveryBucketCommandAcceptsTheFlag checks that every command that takes a bucket accepts
+// -b/--bucket. It walks the command tree to cover future commands too.
 func TestEveryBucketCommandAcceptsTheFlag(t *testing.T) {
 	for _, cmd := range defaultCommandTree() {
 		name, flag := commandName(cmd), cmd.Flags().Lookup("bucket")

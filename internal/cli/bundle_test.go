@@ -27,8 +27,8 @@ import (
 	"github.com/starling-db/starling/test/long"
 )
 
-// TestBundle checks that a bundle contains none of a node's keys, values, passwords, tokens and
-// certificates. One record is corrupt, so that the log names a key, and all requests count as slow.
+// TestBundle checks that a debug bundle leaks no item keys, values, passwords, tokens or private
+// keys. To get item keys into the logs, it corrupts a record and makes every request count as slow.
 func TestBundle(t *testing.T) {
 	long.Test(t)
 	dir := t.TempDir()
@@ -205,7 +205,8 @@ func TestAnonymousBundle(t *testing.T) {
 	}
 }
 
-// TestAdvertisedHTTPAddress checks the address of an HTTP port that listens on all interfaces.
+// TestAdvertisedHTTPAddress checks that a node advertises a specific host for an HTTP port that
+// listens on all interfaces.
 func TestAdvertisedHTTPAddress(t *testing.T) {
 	c := config.Default()
 	c.Name, c.Dir, c.BootstrapExpect = "a", t.TempDir(), 1
@@ -218,8 +219,8 @@ func TestAdvertisedHTTPAddress(t *testing.T) {
 	}
 }
 
-// TestBundleOmitsNodeAtWrongAddress checks that the pages of one node are not filed under the name
-// of another node that advertises the same HTTP address.
+// TestBundleOmitsNodeAtWrongAddress checks that if two nodes advertise the same HTTP address, the
+// bundle does not store one node's diagnostics under the other's name.
 func TestBundleOmitsNodeAtWrongAddress(t *testing.T) {
 	var shared string
 	c := testcluster.New(t, testcluster.Options{Nodes: 2, Configure: func(i int, cfg *config.Config) {

@@ -12,8 +12,8 @@ import (
 	"github.com/starling-db/starling/node/config"
 )
 
-// TestClusterScale checks that invalid requests change nothing, that the next run resumes an
-// interrupted one, and that changes staged by an operator are not applied along with it.
+// TestClusterScale checks that "cluster scale" changes nothing if the request is invalid, resumes
+// an interrupted run, and refuses to apply changes that an operator has staged.
 func TestClusterScale(t *testing.T) {
 	longParallel(t)
 	cluster := testcluster.New(t,

@@ -132,7 +132,7 @@ func TestCluster(t *testing.T) {
 	}
 }
 
-// TestClusterReplicas raises the replication factor of a bucket with the operator's commands.
+// TestClusterReplicas raises a bucket's replication factor with "cluster replicas".
 func TestClusterReplicas(t *testing.T) {
 	longParallel(t)
 	cluster := testcluster.New(t, testcluster.Options{Nodes: 4, IgnoreUnrelatedGoroutines: true})
@@ -181,7 +181,7 @@ func TestClusterReplicas(t *testing.T) {
 	c.must(t, "verify")
 }
 
-// TestClusterReplicasByDatacenter sets the replicas per datacenter with the operator's commands.
+// TestClusterReplicasByDatacenter sets per-datacenter replica counts with "cluster replicas".
 func TestClusterReplicasByDatacenter(t *testing.T) {
 	longParallel(t)
 	cluster := testcluster.New(t, testcluster.Options{

@@ -27,7 +27,7 @@ func (c cli) runCompletion(t *testing.T, words ...string) (candidates []string, 
 	return candidates, lines[len(lines)-1]
 }
 
-// Directives in the form that cobra's scripts read.
+// Values of cobra.ShellCompDirective, as printed on the last line of completion output.
 const (
 	defaultFiles = ":0"
 	noFiles      = ":4"
@@ -112,7 +112,8 @@ func TestCompletionWithoutACluster(t *testing.T) {
 	}
 }
 
-// shells lists the shells that can check the syntax of a script without running it.
+// shells lists the supported shells, each with its flag for checking a script's syntax, if it has
+// one.
 var shells = []struct{ name, flag string }{{"bash", "-n"}, {"zsh", "-n"}, {"fish", "--no-execute"}, {"powershell", ""}}
 
 func TestCompletionScripts(t *testing.T) {

@@ -31,7 +31,7 @@ func TestNoDecompressors(t *testing.T) {
 		t.Fatal(err)
 	}
 	defer func() { _ = conn.Close() }()
-	// There is no such service.
+	// The health service is not registered, so this call reaches the handler above.
 	_, _ = healthpb.NewHealthClient(conn).Check(context.Background(), &healthpb.HealthCheckRequest{})
 	if names := strings.Join(registered, ""); err != nil || names != "" {
 		t.Errorf("registered with gRPC: %q, %v", names, err)

@@ -15,7 +15,8 @@ import (
 	"github.com/starling-db/starling/test/long"
 )
 
-// TestConflictsAfterPartition follows a conflict to the command line, the console and the metrics.
+// TestConflictsAfterPartition causes a last-write-wins conflict with a network partition, and
+// checks that the CLI, the console and the metrics report it.
 func TestConflictsAfterPartition(t *testing.T) {
 	long.Test(t)
 	c := testcluster.New(t, testcluster.Options{

@@ -17,7 +17,7 @@ import (
 	"github.com/starling-db/starling/test/long"
 )
 
-// devRun is a running starling dev.
+// devRun is a running "starling dev" command.
 type devRun struct {
 	addr string // client address of the last node
 	stop func() string
@@ -75,7 +75,8 @@ func TestDev(t *testing.T) {
 	}
 }
 
-// TestDevWithArchive also reuses the archive and the key of an earlier run.
+// TestDevWithArchive checks that "dev --archive" enables backups, and that a second run can reuse
+// the archive and its key.
 func TestDevWithArchive(t *testing.T) {
 	long.Test(t)
 	dir := filepath.Join(t.TempDir(), "backups")

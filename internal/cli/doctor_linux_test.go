@@ -31,9 +31,9 @@ import (
 	"github.com/starling-db/starling/test/proctest"
 )
 
-// The problems in the troubleshooting guide, keyed by part of the quoted message or by the first
-// words of a paragraph. Each case provokes its problem and returns the doctor's output, which must
-// contain the key and the text listed with it.
+// Test cases for the problems in the troubleshooting guide. startupProblems is keyed by part of the
+// documented message. Each case provokes its problem and returns the doctor's output, which must
+// contain the message and the remedy. runtimeProblems lists the headings of the other problems.
 var (
 	startupProblems = map[string]struct {
 		provoke func(*testing.T) string
@@ -136,7 +136,8 @@ func testConfig(t *testing.T, name string) config.Config {
 	return c
 }
 
-// examineStart runs doctor node with the given settings.
+// examineStart runs "doctor node" with the given settings, expects a failed check, and returns the
+// output.
 func examineStart(t *testing.T, c config.Config, environ ...string) string {
 	t.Helper()
 	args, defaults := []string{"doctor", "node"}, config.Default().Text()
@@ -152,7 +153,7 @@ func examineStart(t *testing.T, c config.Config, environ ...string) string {
 	return r.out
 }
 
-// A new and a used directory both pass, and neither is modified.
+// "doctor node" must accept both an empty and a used data directory, and modify neither.
 func TestDoctorDoesNotModifyNode(t *testing.T) {
 	longParallel(t)
 	c := testConfig(t, "a")
@@ -304,13 +305,13 @@ func diskFullAtStartup(t *testing.T) string {
 		syscall.ENOSPC) {
 		t.Fatalf("the disk is not full: %v", err)
 	}
-	// Pebble leaves a goroutine behind when it can't open a database.
+	// Use a subprocess, because Pebble leaks a goroutine if it fails to open a database.
 	return examineInSubprocess(t, nil, "--dir", c.Dir, "--client-addr", "127.0.0.1:0", "--peer-addr",
 		"127.0.0.1:0", "--gossip-addr", "127.0.0.1:0",
 		"--http-addr", "127.0.0.1:0")
 }
 
-// examineInSubprocess runs doctor node in a separate process.
+// examineInSubprocess runs "doctor node" in a separate process and returns its output.
 func examineInSubprocess(t *testing.T, how *syscall.SysProcAttr, args ...string) string {
 	t.Helper()
 	binary, err := proctest.Binary()
@@ -335,8 +336,8 @@ func noInterface(t *testing.T) string {
 		t.TempDir(), "--client-addr", ":0", "--insecure", "on")
 }
 
-// examineCluster runs the doctor until it reports a node's reason. Just after startup, the reason
-// is only that the node is starting.
+// examineCluster reruns the doctor for up to a minute until its output contains the given text, and
+// returns the last output. It retries because a new node at first reports only that it is starting.
 func examineCluster(t *testing.T, addrs node.Addrs, says string) (got string) {
 	t.Helper()
 	for deadline := time.Now().Add(time.Minute); time.Now().Before(deadline); time.Sleep(100 * time.Millisecond) {

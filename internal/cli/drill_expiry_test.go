@@ -16,7 +16,7 @@ import (
 	"github.com/starling-db/starling/test/memcluster"
 )
 
-// pauseDrill calls the callback once, before the drill receives the first matching reply.
+// pauseDrill holds back the first reply that satisfies matches until the callback has returned.
 func pauseDrill(c cli, matches func(reply any) bool, during func()) {
 	var once sync.Once
 	c.cluster.InterceptReplies(func(_ context.Context, _ string, reply any) error {
@@ -41,7 +41,8 @@ func wantDrillPasses(t *testing.T, c cli, compared, changed int64) {
 	}
 }
 
-// TestDrillSkipsExpiringItems lets an item expire between the reads of the original and the copy.
+// TestDrillSkipsExpiringItems checks that a drill passes if an item expires between the reads of
+// the original bucket and the restored copy.
 func TestDrillSkipsExpiringItems(t *testing.T) {
 	withDrills(t, func(t *testing.T, c cli) {
 		c.must(t, "set", "session", "x", "-b", "carts", "--ttl", "30s")
@@ -53,8 +54,8 @@ func TestDrillSkipsExpiringItems(t *testing.T) {
 	})
 }
 
-// TestDrillSkipsTouchedItems extends a TTL after the restore point, so that the item expires in the
-// copy only.
+// TestDrillSkipsTouchedItems checks that a drill passes if an item's TTL is extended after the
+// restore point, so that the item expires only in the restored copy.
 func TestDrillSkipsTouchedItems(t *testing.T) {
 	withDrills(t, func(t *testing.T, c cli) {
 		c.must(t, "set", "session", "x", "-b", "carts", "--ttl", "30s")
@@ -66,7 +67,8 @@ func TestDrillSkipsTouchedItems(t *testing.T) {
 	})
 }
 
-// TestDrillIgnoresPurgedTombstones restores a tombstone sibling that the original has purged.
+// TestDrillIgnoresPurgedTombstones checks that a drill passes if the restored copy has a tombstone
+// sibling that the original bucket has already purged.
 func TestDrillIgnoresPurgedTombstones(t *testing.T) {
 	long.Test(t)
 	withDrills(t, func(t *testing.T, c cli) {
@@ -87,8 +89,8 @@ func TestDrillIgnoresPurgedTombstones(t *testing.T) {
 	})
 }
 
-// TestDrillRecordsFailure checks that an unattended drill that cannot restore still raises the
-// alert.
+// TestDrillRecordsFailure checks that a drill whose restore fails is still recorded, so that an
+// unattended drill triggers the alert.
 func TestDrillRecordsFailure(t *testing.T) {
 	long.Test(t) // the drill polls the archive for ten simulated minutes
 	s := scenario{dir: t.TempDir()}

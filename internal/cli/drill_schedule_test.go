@@ -11,8 +11,9 @@ import (
 	pb "github.com/starling-db/starling/proto/starling/v1"
 )
 
-// TestDrillDropsLeftovers checks that a drill drops the buckets of killed drills, but neither that
-// of a drill that may still be running nor one with a similar name.
+// TestDrillDropsLeftovers checks that a drill drops the temporary buckets left by killed drills. It
+// must keep the bucket of a drill that may still be running, and buckets that only have a similar
+// name.
 func TestDrillDropsLeftovers(t *testing.T) {
 	withDrills(t, func(t *testing.T, c cli) {
 		ago := func(d time.Duration) string { return time.Now().Add(-d).UTC().Format("20060102T150405Z") }
@@ -29,7 +30,7 @@ func TestDrillDropsLeftovers(t *testing.T) {
 	})
 }
 
-// TestDrillsOverlap starts two drills within one second.
+// TestDrillsOverlap checks that two drills started in the same second both pass and clean up.
 func TestDrillsOverlap(t *testing.T) {
 	withDrills(t, func(t *testing.T, c cli) {
 		time.Sleep(time.Until(time.Now().Truncate(time.Second).Add(time.Second)))
@@ -47,7 +48,7 @@ func TestDrillsOverlap(t *testing.T) {
 	})
 }
 
-// TestDrillFindsWrongTTL removes the expiration time from the restored copy of an item.
+// TestDrillFindsWrongTTL checks that a drill fails if a restored item has lost its expiration time.
 func TestDrillFindsWrongTTL(t *testing.T) {
 	withDrills(t, func(t *testing.T, c cli) {
 		c.must(t, "set", "session", "secret", "-b", "carts", "--ttl", "1h")
@@ -69,7 +70,8 @@ func TestDrillFindsWrongTTL(t *testing.T) {
 	})
 }
 
-// TestDrillOfEachConflictPolicy checks that the marker items work in every type of bucket.
+// TestDrillOfEachConflictPolicy checks that a drill can write and restore its marker item in
+// last-write-wins and linearizable buckets.
 func TestDrillOfEachConflictPolicy(t *testing.T) {
 	withDrills(t, func(t *testing.T, c cli) {
 		for _, policy := range []string{"lww", "linear"} {

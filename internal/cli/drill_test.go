@@ -65,8 +65,8 @@ func parseDrillReport(t *testing.T, r runResult) (d drillReport) {
 	return d
 }
 
-// wantBuckets fails if other buckets exist. The connected node may learn of a drop slightly later
-// than the others.
+// wantBuckets checks that exactly the given buckets exist. It waits first, because the connected
+// node may learn of a drop slightly later than the others.
 func wantBuckets(t *testing.T, c cli, want ...string) {
 	t.Helper()
 	time.Sleep(time.Second)
@@ -132,8 +132,9 @@ func TestDrillRestore(t *testing.T) {
 	})
 }
 
-// TestDrillFindsDifferences drops a sibling from the restored copy of an item, which the drill
-// reads before it reads the original again.
+// TestDrillFindsDifferences checks that a drill fails if a restored item lacks a sibling. The test
+// alters only the first matching reply, because the drill reads the restored copy before it rereads
+// the original.
 func TestDrillFindsDifferences(t *testing.T) {
 	withDrills(t, func(t *testing.T, c cli) {
 		var dropped atomic.Bool
@@ -175,8 +176,8 @@ func TestDrillInterrupted(t *testing.T) {
 	})
 }
 
-// TestDrillOfAnOldBucket waits for the first full backup of a bucket that is older than the
-// archive, because no earlier second can be restored.
+// TestDrillOfAnOldBucket checks that a drill waits for the first full backup if the bucket is older
+// than the archive, because no earlier time can be restored.
 func TestDrillOfAnOldBucket(t *testing.T) {
 	long.Test(t)
 	withDrills(t, func(t *testing.T, c cli) {

@@ -18,7 +18,8 @@ func TestDurationFlagsAcceptDays(t *testing.T) {
 			t.Errorf("%s: the help shows a zero default:\n%s", cmd.CommandPath(), help)
 		}
 		cmd.LocalFlags().VisitAll(func(f *pflag.Flag) {
-			// A flag of another type counts too if it takes hours but not arbitrary text.
+			// Treat a flag of a custom type as a duration flag if it accepts "36h" but not
+			// arbitrary text.
 			if f.Value.Type() != "duration" && (f.Value.Set("36h") != nil || f.Value.Set("soon") == nil) {
 				return
 			}

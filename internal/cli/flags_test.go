@@ -35,14 +35,14 @@ import (
 	"github.com/starling-db/starling/test/memcluster"
 )
 
-// flagName returns the name of the flag that a probe begins with.
+// flagName returns the name of the first flag in probe, such as "ttl" for "--ttl 7h".
 func flagName(probe string) string {
 	name, _, _ := strings.Cut(strings.TrimPrefix(strings.Fields(probe)[0], "--"), "=")
 	return name
 }
 
-// globalProbes has the standard probe of each global flag. The test observes --output and
-// --timeout in other ways.
+// globalProbes has the default probe for each global flag. --output and --timeout have no expected
+// text, because checkCommand has separate checks for them.
 var globalProbes = probes{
 	"--addr elsewhere:1":        "dial elsewhere:1",
 	"--cert-dir $DIR/nocerts":   "/nocerts",
@@ -53,7 +53,7 @@ var globalProbes = probes{
 	"--output raw":              "",
 }
 
-// Every command has a case, and every one of its flags has a probe.
+// Every command must have an entry in flagCases, and that entry must cover all of its flags.
 func TestFlagCasesAreComplete(t *testing.T) {
 	root := defaultCommandTree()[0]
 	root.InitDefaultHelpCmd()
@@ -111,7 +111,7 @@ func TestFlagMatrix(t *testing.T) {
 }
 
 func (r *commandRun) checkCommand(name string, c flagCase) {
-	// Variables that a command has no use for must not make it fail.
+	// Unlike flags, environment variables that do not apply to a command must be ignored.
 	if c.rejects != "" {
 		r.environ = []string{"STARLING_DATACENTER=eu", "STARLING_CERT_DIR=/none", "STARLING_TOKEN_FILE=/none"}
 		if got := r.run(name, c.args, ""); got.rejected() {
@@ -216,7 +216,8 @@ type commandRun struct {
 	stalled string
 }
 
-// recordedOnly are the methods that the node must not execute, so that all commands can share it.
+// recordedOnly lists the RPC methods that are recorded but not executed, because they would change
+// the node that all commands share.
 var recordedOnly = strings.Fields(`AbortMove AlterBucket ApplyChanges ChangeKeys Disturb DropBucket Recover
 	RestoreBucket RestoreCluster SetArchiving SkipNodes StageChanges StartFullBackup`)
 

@@ -2,9 +2,9 @@ package cli
 
 import "maps"
 
-// probes maps a flag, with its value and any further arguments, to the evidence that the command
-// honors it: text that appears in the command's requests (as compact JSON) or output, and does not
-// appear without the flag. See commandRun.run for the variables.
+// probes is a set of flag tests. Each key is a flag with its arguments. Each value is evidence that
+// the command honors the flag: text that appears in its output or requests (as compact JSON) only
+// if the flag is given. See commandRun.run for variables such as $DIR.
 type probes map[string]string
 
 func all(groups ...probes) probes {
@@ -15,8 +15,8 @@ func all(groups ...probes) probes {
 	return merged
 }
 
-// testedIn is the evidence for flags whose effect needs a scenario of its own. The file must
-// mention each of them.
+// testedIn returns probes that mark flags as tested in another file. That file must mention each
+// flag.
 func testedIn(file string, flags ...string) probes {
 	p := probes{}
 	for _, flag := range flags {
@@ -27,7 +27,8 @@ func testedIn(file string, flags ...string) probes {
 
 const (
 	testedInPrefix = "tested in "
-	// accepted is the evidence for a flag whose effect this test cannot see.
+	// accepted marks a flag whose effect this test cannot observe. The command only has to accept
+	// it.
 	accepted = "accepted"
 )
 
@@ -40,7 +41,8 @@ type flagCase struct {
 	rejects string
 	// flags has a probe for each local flag, and may replace the standard probes of global flags.
 	flags probes
-	// settings is set if the command has the flags of config.AddFlags, which node/config tests.
+	// settings is true if the command has the node configuration flags (config.AddFlags). They need
+	// no probes, because node/config tests them.
 	settings bool
 }
 

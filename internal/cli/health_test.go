@@ -108,7 +108,8 @@ func startNode(t *testing.T, c config.Config) (node.Addrs, func()) {
 	return n.Addrs(), stop
 }
 
-// TestHealthOfOtherServices checks ports of other services, and a port that never responds.
+// TestHealthOfOtherServices checks the errors of "health" for an HTTP server that is not Starling,
+// an unresponsive port and invalid arguments.
 func TestHealthOfOtherServices(t *testing.T) {
 	other := httptest.NewServer(http.NotFoundHandler())
 	defer other.Close()

@@ -46,8 +46,8 @@ func TestHelp(t *testing.T) {
 	}
 }
 
-// The help of every command begins with an example and fits on a screen. Some fit only on a
-// terminal, because help written to a pipe omits nothing.
+// Every command's help must begin with an example and fit on one screen. Commands in
+// commonHelpEntries have to fit only on a terminal, because piped help is not abridged.
 func TestHelpFitsOnAScreen(t *testing.T) {
 	const lines = 40
 	for _, cmd := range defaultCommandTree() {

@@ -111,8 +111,8 @@ func TestImportTwiceLeavesOneVersion(t *testing.T) {
 	})
 }
 
-// In a linearizable bucket, an item is written once even if the export has siblings, and it is not
-// read back.
+// An import into a linearizable bucket writes each item once, even if the input has siblings, and
+// does not read it back.
 func TestImportIntoLinearizableBucket(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		cluster := memcluster.Start(t, 3)
@@ -426,7 +426,8 @@ func TestExportResumes(t *testing.T) {
 	})
 }
 
-// An export that fails before its first page leaves no file that would block the next one.
+// An export that fails before its first page must leave no output file, because the next export
+// would refuse to overwrite it.
 func TestExportEmptyBucket(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := cli{cluster: memcluster.Start(t, 3)}

@@ -26,7 +26,8 @@ func countReads(c *memcluster.Cluster) (n int) {
 func TestFirstImportReadsNothingBack(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := cli{cluster: memcluster.Start(t, 5)}
-		// A client that has only just created the bucket may not yet route its items to their owners.
+		// Create the bucket in advance. If the import created it, the client might not yet route
+		// items to their owners.
 		c.must(t, "bucket", "create", "unicode")
 		time.Sleep(time.Second) // until all nodes know the bucket
 		for _, wantReads := range []bool{false, true} {
@@ -38,8 +39,8 @@ func TestFirstImportReadsNothingBack(t *testing.T) {
 	})
 }
 
-// Each owner in turn misses an earlier write, so one of the imports is coordinated by a node that
-// sees no sibling in its own replica.
+// An import must replace an old version even if the coordinator's own replica lacks it. Each
+// iteration makes a different owner stale, so one iteration has a stale coordinator.
 func TestImportReplacesVersionThatCoordinatorMissed(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := cli{cluster: memcluster.Start(t, 3), stdin: `{"id":"k","sort":"s"}`}

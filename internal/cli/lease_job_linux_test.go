@@ -25,11 +25,11 @@ import (
 	"github.com/starling-db/starling/test/proctest"
 )
 
-// hangTimeout only turns a hang into a failure.
+// hangTimeout is a generous deadline that makes a hung test fail.
 const hangTimeout = time.Minute
 
-// shellSession is a shell script in a session of its own. In the script, $RUN is the start of a
-// lease run command line whose lease is named after the test and outlasts it.
+// shellSession is a shell script that runs in its own Unix session. In the script, $RUN expands to
+// "starling lease run" with a lease that is named after the test and does not expire during it.
 type shellSession struct {
 	*exec.Cmd
 	t      *testing.T
@@ -55,7 +55,8 @@ func newShellSession(t *testing.T, cluster *clienttest.Cluster, script string) *
 	return s
 }
 
-// start starts the script with theirs as stdin, stdout and stderr, and ours as the other end.
+// start starts the script with its stdin, stdout and stderr connected to the second file. The test
+// reads and writes the first file, which is the other end.
 func (s *shellSession) start(ours, theirs *os.File) *shellSession {
 	s.t.Helper()
 	s.Stdin, s.Stdout, s.Stderr, s.input, s.output = theirs, theirs, theirs, ours, bufio.NewReader(ours)
@@ -96,8 +97,8 @@ func (s *shellSession) onTerminal() *shellSession {
 	return s.start(os.NewFile(uintptr(master), "terminal"), slave)
 }
 
-// expect waits for a line that starts with "=", and returns what follows want in it. Other lines,
-// such as the terminal's echo and the shell's job notices, are skipped.
+// expect waits for a line that starts with "=", checks that it continues with want, and returns the
+// rest. It skips other lines, such as the terminal's echo and the shell's job notices.
 func (s *shellSession) expect(want string) string {
 	s.t.Helper()
 	for {
@@ -116,7 +117,8 @@ func (s *shellSession) expect(want string) string {
 	}
 }
 
-// converse alternates between expecting a line and typing a reply.
+// converse takes pairs of an expected output line and the input to send after it. An empty input
+// sends nothing.
 func (s *shellSession) converse(dialog ...string) {
 	s.t.Helper()
 	for step := range slices.Chunk(dialog, 2) {
@@ -141,7 +143,8 @@ func (s *shellSession) kill(target int, sig syscall.Signal) {
 func TestLeaseRunOnATerminal(t *testing.T) {
 	cluster, _ := leaseCluster(t)
 	const prompt = `sh -c 'echo =ask; read a; read b </dev/tty; echo "=got $a $b"'`
-	// This prompt repeats, so that the test knows when the command has the terminal.
+	// This command echoes each line that it reads, which shows the test when the command controls
+	// the terminal.
 	const echo = `sh -c 'echo =ask; while read a && [ "$a" != end ]; do echo "=got $a"; done'`
 	const status, ctrlC, ctrlZ = `; echo "=status $?"`, "\x03", "\x1a"
 	answer := []string{"ask", "a\nb\n", "got a b", ""}
@@ -225,7 +228,8 @@ func TestLeaseRunSignals(t *testing.T) {
 			s.kill(wrapper, unix.SignalNum("SIG"+name))
 			s.expect(name)
 		}
-		// Stop the wrapper, so that a duplicate signal cannot coalesce with the original.
+		// Stop the wrapper while its process group gets SIGINT. If the wrapper wrongly forwards
+		// that signal, the duplicate then arrives late and cannot coalesce with the original.
 		s.kill(wrapper, syscall.SIGSTOP)
 		s.kill(-wrapper, syscall.SIGINT)
 		s.expect("INT")
@@ -296,8 +300,8 @@ func TestLeaseRunEndsAllDescendants(t *testing.T) {
 	}
 }
 
-// A child that the wrapper inherited through the shell's exec does not belong to the command, and
-// must survive.
+// If a shell execs "lease run", the new process inherits the shell's children. They are not part of
+// the leased command, so "lease run" must not kill them.
 func TestLeaseRunSparesOtherChildren(t *testing.T) {
 	cluster, _ := leaseCluster(t)
 	s := newShellSession(t, cluster,

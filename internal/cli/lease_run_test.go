@@ -24,7 +24,8 @@ import (
 	"github.com/starling-db/starling/test/proctest"
 )
 
-// leaseProcess is a running starling lease run.
+// leaseProcess is a running "starling lease run" process, called the wrapper. The wrapper starts a
+// guard process, which runs the command and kills it before the lease expires.
 type leaseProcess struct {
 	*exec.Cmd
 	path       string // a FIFO that only the command and its children write to
@@ -57,7 +58,7 @@ func (l *leaseProcess) waitForCommand(t *testing.T) {
 	}
 }
 
-// runLeased starts lease run with a shell script as its command.
+// runLeased starts "lease run" with a shell script as its command.
 func runLeased(t *testing.T, cluster *clienttest.Cluster, script string, flags ...string) *leaseProcess {
 	t.Helper()
 	binary, err := proctest.Binary()
@@ -90,8 +91,8 @@ func (l *leaseProcess) readFirstLine(t *testing.T) string {
 	return strings.TrimSpace(line)
 }
 
-// ignoresTerm is a script that ignores SIGTERM, as does its child. It prints the process ID of its
-// guard.
+// ignoresTerm is a script that ignores SIGTERM, as does its child. It prints the PID of its parent,
+// the guard process.
 const ignoresTerm = `trap "" TERM; sleep 1000 & echo $PPID; while :; do sleep 1; done`
 
 func leaseCluster(t *testing.T) (*clienttest.Cluster, *client.Client) {
@@ -131,8 +132,8 @@ func TestLeaseRun(t *testing.T) {
 	}
 }
 
-// Whatever happens to the wrapper and the guard, the command and its children are gone before
-// another client gets the lease.
+// Even if "lease run" or its guard process is stopped or killed, the command and its children must
+// exit before another client can acquire the lease.
 func TestLeaseRunEndsItsCommand(t *testing.T) {
 	cluster, c := leaseCluster(t)
 	for _, trouble := range []struct {

@@ -14,8 +14,8 @@ import (
 	"github.com/starling-db/starling/storage"
 )
 
-// TestRepair removes an item from one node. verify must find the difference, repair must fix it,
-// and both must name a node that is down.
+// TestRepair removes two items from one replica. "verify" must report them, and must fail while a
+// node is down. "repair" must restore them.
 func TestRepair(t *testing.T) {
 	longParallel(t)
 	cluster := testcluster.New(t, testcluster.Options{

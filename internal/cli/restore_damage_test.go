@@ -67,7 +67,8 @@ func TestDamageFoundByARunningTask(t *testing.T) {
 	})
 }
 
-// Planning reads only headers, so only the nodes find a damaged block.
+// A partial restore must report a damaged block. Planning reads only headers, so the damage is
+// found only while the nodes restore the data.
 func TestPartialRestoreReportsDamagedData(t *testing.T) {
 	const size = 64 << 10
 	s := scenario{dir: t.TempDir()}

@@ -9,7 +9,8 @@ import (
 	"github.com/starling-db/starling/internal/cli/render"
 )
 
-// The metadata from before a drop still lists the bucket, and restores to later times read it too.
+// A dropped bucket must be restorable only up to the drop, even though a restore to a later time
+// also reads older metadata that still lists the bucket.
 func TestRestoreOfDroppedBucket(t *testing.T) {
 	withBackedUpCluster(t, func(t *testing.T, c backedUpCluster) {
 		for _, command := range []string{"bucket create old", "set k v --bucket old", "bucket drop old"} {

@@ -16,8 +16,9 @@ import (
 	"github.com/starling-db/starling/test/memcluster"
 )
 
-// TestRestoreAcrossSpoolOverflow overflows the spool of one node of three. The overflow is in the
-// middle of the log, where planning would not otherwise sample any header.
+// TestRestoreAcrossSpoolOverflow overflows one node's spool, and checks that restores and undos
+// that need the affected part of the log fail. The overflow is in the middle of the log, where
+// planning does not normally read headers.
 func TestRestoreAcrossSpoolOverflow(t *testing.T) {
 	long.Test(t)
 	const cause = "spool overflowed"
@@ -64,7 +65,7 @@ func TestRestoreAcrossSpoolOverflow(t *testing.T) {
 			}
 		}
 
-		// All nodes take full backups without an operator's request.
+		// The overflow makes all nodes take a full backup automatically.
 		time.Sleep(90 * time.Second)
 		after := render.FormatTimeSeconds(time.Now().Add(-10 * time.Second))
 		c.must(t, "set", "late", "1")
@@ -82,7 +83,8 @@ func TestRestoreAcrossSpoolOverflow(t *testing.T) {
 			}
 			return os.Remove(path)
 		})
-		// After the second wait, the overflow is in a pack.
+		// By the end of the second wait, the log object that records the overflow has been merged
+		// into a pack.
 		for _, wait := range []time.Duration{30 * time.Second, 11*time.Minute + 30*time.Second} {
 			time.Sleep(wait)
 			refused("restore", "default", "--at", "latest", "--to", "copy")

@@ -7,12 +7,13 @@ import (
 	"github.com/starling-db/starling/internal/cli/cmdenv"
 )
 
-// user revoke succeeds only if the user exists and no longer has any part of the permission.
+// "user revoke" must fail if the user is unknown, or still has part of the permission through
+// another grant.
 func TestRevoke(t *testing.T) {
 	addrs, certs := startTLSNode(t)
 	c := cli{environ: []string{"STARLING_ADDR=" + addrs.Client, "STARLING_CERT_DIR=" + certs}}
 	for _, test := range []struct {
-		// grants are separated by ";".
+		// grants holds the arguments of "user grant" commands, separated by ";".
 		grants, revoke string
 		code           int
 		message        string

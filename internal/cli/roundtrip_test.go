@@ -94,7 +94,8 @@ func TestItemsRoundTrip(t *testing.T) {
 	}
 }
 
-// A value is copied from a file to a file, and a failed read leaves the output file unchanged.
+// "set --file" and "get --file" must round-trip a value. A failed get must leave the output file
+// unchanged.
 func TestFiles(t *testing.T) {
 	c := cli{environ: []string{"STARLING_ADDR=" + clienttest.Start(t, clienttest.Options{Nodes: 1}).Addrs()[0]}}
 	dir := t.TempDir()

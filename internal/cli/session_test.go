@@ -23,7 +23,7 @@ func TestSessionFile(t *testing.T) {
 			text, _ := os.ReadFile(file) // empty if the file is missing
 			return string(text)
 		}
-		// Each command accesses a new item, so it must extend the token of the previous one.
+		// Each command accesses a new item, so it must make the session token longer.
 		tokens := map[string]string{}
 		extend := func(code int, line, file string) {
 			t.Helper()

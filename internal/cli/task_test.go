@@ -15,9 +15,8 @@ import (
 	"github.com/starling-db/starling/storage"
 )
 
-// TestTasks removes items of two buckets from a node. A repair of one bucket must not touch the
-// other. A detached task is shown, awaited and canceled, an interrupted wait leaves it running, and
-// a stopped node is named.
+// TestTasks checks the task commands (list, show, wait and cancel) on repair tasks. It also checks
+// that repairing one bucket does not touch another, and that a repair reports a stopped node.
 func TestTasks(t *testing.T) {
 	longParallel(t)
 	cluster := testcluster.New(t, testcluster.Options{

@@ -43,7 +43,7 @@ func tourBinary(t testing.TB) string {
 	return binary
 }
 
-// longTourTest marks a tour test as long. Only TestTour runs with the quick tests.
+// longTourTest marks a tour test as long.
 func longTourTest(t *testing.T) {
 	t.Helper()
 	long.Test(t)
@@ -157,7 +157,7 @@ func TestTour(t *testing.T) {
 	g.checkCleanedUp(g.processes(), g.temp)
 }
 
-// The tour verifies its statements: a concurrent write to its item fails a check, which it names.
+// If another client writes to the tour's item, the tour must fail and name the failed step.
 func TestTourFailedCheck(t *testing.T) {
 	longTourTest(t)
 	g := startTour(t, "--pause", "1s")
@@ -216,7 +216,7 @@ func TestTourInterrupted(t *testing.T) {
 	g.checkCleanedUp(ids, g.temp, dir)
 }
 
-// Closing the pager ends the tour.
+// The tour must stop and clean up when the reader of its output, such as a pager, exits.
 func TestTourInAPipe(t *testing.T) {
 	longTourTest(t)
 	g := &tourRun{t: t, temp: t.TempDir()}

@@ -121,7 +121,8 @@ func TestTxnBucketReplicas(t *testing.T) {
 	})
 }
 
-// stallAfterLocks signals that a coordinator holds its locks, and then stalls it.
+// stallAfterLocks is a transaction observer. Once the coordinator holds its locks, it closes the
+// channel and stalls the coordinator for a second.
 type stallAfterLocks chan struct{}
 
 func (locked stallAfterLocks) AfterStep(s transaction.ProtocolStep) {
@@ -137,7 +138,8 @@ func TestTxnStuckLocksAreReported(t *testing.T) {
 		locked := make(stallAfterLocks)
 		s := newTxnShell(t, memcluster.StartWithOptions(t,
 			func(o *node.Options) { o.TransactionObserver = locked }, "default", "default"))
-		// The node that stops must not be the coordinator, which would finish while it shuts down.
+		// Keep Nodes[1] from coordinating. The test stops that node, and a coordinator would finish
+		// the transaction during shutdown.
 		s.cluster.Nodes[1].Intercept(func(context.Context, string, any) error {
 			return memcluster.Fault(codes.Unavailable, pb.Reason_REASON_NOT_READY, "use another node")
 		})

@@ -56,7 +56,8 @@ func concatenation(e ast.Expr) string {
 	return "X"
 }
 
-// TestCommandsInAllAdvice splits every string in the package's source, so that it covers new advice.
+// TestCommandsInAllAdvice checks the commands that SplitCommands finds in the doctor's advice. It
+// parses the package's source, so that it covers new advice too.
 func TestCommandsInAllAdvice(t *testing.T) {
 	files, err := filepath.Glob("*.go")
 	if err != nil {

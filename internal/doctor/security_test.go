@@ -99,8 +99,9 @@ func TestAnotherNodeIsOpen(t *testing.T) {
 	}
 }
 
-// TestUncheckedNodes removes parts of node b's report. The checks must name b. StatusWarnings must
-// not, because it also receives statuses that were requested with client.LocalOnly.
+// TestUncheckedNodes checks that diagnose warns about a node whose status is incomplete.
+// StatusWarnings must not warn, because it also receives statuses that were requested with
+// client.LocalOnly.
 func TestUncheckedNodes(t *testing.T) {
 	for name, test := range map[string]struct {
 		troubles *client.NodeTroubles

@@ -26,8 +26,8 @@ type fakePod struct {
 	probeStatus int
 }
 
-// fakeRelease answers for the API server and the nodes of a release named s. It injects the faults
-// that the tests with a real control plane cannot.
+// fakeRelease is an http.RoundTripper that fakes the Kubernetes API server and the nodes of a Helm
+// release named "s". It injects faults that tests with a real control plane cannot.
 type fakeRelease struct {
 	pods        []fakePod
 	denySecrets atomic.Bool

@@ -19,7 +19,7 @@ import (
 
 func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
 
-// listenAt opens real sockets.
+// listenAt returns a gossip transport that listens on real sockets at addr.
 func listenAt(t *testing.T, addr string) memberlist.Transport {
 	t.Helper()
 	transport, _, err := Listen(t.Context(), addr, nil)

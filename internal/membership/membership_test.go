@@ -212,8 +212,8 @@ func TestLongNamesAreRefusedAtStart(t *testing.T) {
 	}
 }
 
-// A node whose gossip metadata barely fit before the feature level was added must still start. It
-// omits the feature level.
+// If the gossip metadata fits the size limit only without the feature level, the node must omit the
+// feature level instead of failing to start.
 func TestFeatureLevelOmittedIfMetaTooLong(t *testing.T) {
 	id := nodeID(1)
 	full := func(name int, knows uint32) *pb.GossipMeta {

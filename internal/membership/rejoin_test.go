@@ -6,8 +6,8 @@ import (
 	"time"
 )
 
-// A long-standing member is lost and restarts at once with no known peers. The other nodes must
-// contact it promptly.
+// If a member crashes and restarts without any known peers, the other nodes must contact it
+// promptly, even after a long period of stable membership.
 func TestLostNodeIsRejoinedPromptly(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		net := lan()

@@ -13,7 +13,8 @@ func keyOf(age time.Duration, secret byte) keyring.Key {
 	return keyring.Key{CreatedMs: time.Now().Add(-age).UnixMilli(), Secret: [keyring.SecretSize]byte{secret}}
 }
 
-// TestAcceptedPackets sends a packet between two nodes, each with its own keyring and key policy.
+// TestAcceptedPackets checks which gossip packets a node accepts, depending on the keyrings and key
+// policies of the sender and the receiver.
 func TestAcceptedPackets(t *testing.T) {
 	old, new, other := keyOf(time.Hour, 1), keyOf(2*time.Minute, 2), keyOf(time.Hour, 3)
 	label := []byte("label")
@@ -52,7 +53,8 @@ func TestAcceptedPackets(t *testing.T) {
 	}
 }
 
-// TestDamagedPackets corrupts and truncates an encrypted packet at each byte.
+// TestDamagedPackets checks that decryption fails if a packet is corrupted or truncated at any
+// byte.
 func TestDamagedPackets(t *testing.T) {
 	s := &keyManager{now: time.Now}
 	s.setKeys(keyring.Ring{keyOf(time.Hour, 1)}, KeyPolicy{Encrypt: true, AllNodesShareKeys: true})

@@ -40,7 +40,8 @@ func TestRequestFullBackup(t *testing.T) {
 }
 
 func TestMergeKeepsLaterFullBackupRequest(t *testing.T) {
-	// The encoding is little-endian, so it orders the two requests the other way around.
+	// The entries are in increasing order of precedence. In little-endian encoding, 0xff sorts
+	// after 0x100, so a merge that compared the encoded bytes would fail.
 	ascending := []*pb.Archiving{
 		{On: true, ChangedHlc: 1, FullBackupHlc: 0xff},
 		{On: true, ChangedHlc: 1, FullBackupHlc: 0x100},

@@ -136,7 +136,8 @@ func bootstrapUnderFaults(t *testing.T, seed uint64, n int, founder func(ring.No
 	return len(got)
 }
 
-// lateSeed is a first --join address whose DNS record the test controls.
+// lateSeed fakes a first --join address that resolves to this node only once the test sets
+// resolves.
 type lateSeed struct{ resolves bool }
 
 func (s *lateSeed) IsSelf(context.Context) bool { return s.resolves }

@@ -223,8 +223,9 @@ func TestConflictingCreatesNeverBothSucceed(t *testing.T) {
 	}
 }
 
-// With equal network latencies, conflicting requests that retry immediately stay in lockstep: each
-// grants itself the next generation before the others' messages arrive.
+// Conflicting creates must back off so that one succeeds. With equal network latencies, immediate
+// retries would livelock: each node would reserve the next bucket generation locally before the
+// others' messages arrive.
 func TestConflictingCreatesBackOff(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := bootstrapCluster(t, 3)

@@ -8,9 +8,9 @@ import (
 	"github.com/starling-db/starling/ring"
 )
 
-// A node whose join was aborted may hold acknowledged writes. It is a data holder until it
-// completes its handoff, and becomes one again after another aborted join. It is banned only after
-// it has been a member and left.
+// A node whose join was aborted may hold acknowledged writes, so DataHolders must list it until it
+// completes its handoff, after each aborted join. It is listed as Departed, which bans it, only
+// after it has been a member and left.
 func TestCandidate(t *testing.T) {
 	c := bootstrapCluster(t, 3)
 	late := nodeID(3)

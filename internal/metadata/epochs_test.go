@@ -195,9 +195,9 @@ func (c *cluster) installEpochs(t *testing.T, epochs ...*ring.Epoch) {
 	}
 }
 
-// TestReservationsAcrossMembershipChange checks that the proposer resolves pending reservations
-// first, that no bucket change is acknowledged after the fence, and that the new members then vote
-// with knowledge of the earlier buckets.
+// TestReservationsAcrossMembershipChange checks bucket operations around an epoch commit. Pending
+// bucket name reservations must be resolved first. Once a majority has blocked bucket changes, no
+// change may be acknowledged. After the commit, the new members must accept changes again.
 func TestReservationsAcrossMembershipChange(t *testing.T) {
 	c := bootstrapCluster(t, 5)
 	ctx := t.Context()

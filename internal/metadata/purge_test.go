@@ -225,8 +225,9 @@ func TestStaleReservationDoesNotResurrectBucket(t *testing.T) {
 	}
 }
 
-// A node that knows an epoch knows all earlier buckets, even if it learns the epoch through a
-// change to another bucket.
+// A node that learns an epoch must also learn all buckets created before it, even if the epoch
+// arrives with a change to another bucket. Otherwise the new members could create an existing
+// bucket again.
 func TestEpochPropagatesWithAllBuckets(t *testing.T) {
 	c := bootstrapCluster(t, 5)
 	ctx := t.Context()

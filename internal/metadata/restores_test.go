@@ -9,8 +9,8 @@ import (
 	"github.com/starling-db/starling/ring"
 )
 
-// A node that has missed the end of a restore must not drop the bucket, which may have accepted
-// writes since.
+// Canceling a restore on a node that does not know that the restore has finished must not drop the
+// bucket, which may have accepted writes since.
 func TestDropRestoringOnAStaleNode(t *testing.T) {
 	c, ctx := bootstrapCluster(t, 3), t.Context()
 	b, _, err := c.node(0).catalog.create(ctx, &pb.Bucket{Name: "carts"}, &pb.Restore{BucketId: 1, AtHlc: 1})
@@ -35,8 +35,8 @@ func TestDropRestoringOnAStaleNode(t *testing.T) {
 	}
 }
 
-// The restore ends on node 0 while a message of a cancellation travels between nodes 2 and 1. Either
-// may win, but a bucket that was open must survive.
+// Node 0 finishes a restore while node 2 cancels it. Either may win, but once the bucket has been
+// opened for requests, it must not be dropped.
 func TestDropRestoringRacesWithTheEnd(t *testing.T) {
 	for _, lossy := range []bool{false, true} {
 		for at := int32(1); at <= 4; at++ {
@@ -69,7 +69,8 @@ func TestDropRestoringRacesWithTheEnd(t *testing.T) {
 	}
 }
 
-// An unreachable node may have opened the bucket, so a majority is not enough to drop it.
+// Canceling a restore requires all members, not just a majority, because an unreachable node may
+// already have finished the restore and opened the bucket.
 func TestDropRestoringNeedsAllMembers(t *testing.T) {
 	c, b := restoringCluster(t)
 	c.setDeliver(onlyBetween(1, 2))
@@ -116,8 +117,8 @@ func restoringCluster(t *testing.T) (*cluster, *Bucket) {
 	return c, b
 }
 
-// Merges keep the later of two whole entries, so a change that starts from a stale entry would undo
-// the end of a restore.
+// Changing a bucket on a stale node must not put it back into the restoring state. A merge keeps
+// the later bucket entry as a whole, so the change must start from the current entry.
 func TestChangeOnStaleNodeKeepsBucketOpen(t *testing.T) {
 	for _, op := range []string{"alter", "allow partial"} {
 		t.Run(op, func(t *testing.T) {

@@ -28,8 +28,8 @@ func defaultSchema(m *Manager) string {
 	return b.Schema
 }
 
-// Every node appends to the schema and alters the other settings, while the network delays and
-// loses messages.
+// No acknowledged schema change may be lost while all nodes concurrently append to the schema and
+// alter the bucket over a slow, lossy network.
 func TestAcknowledgedSchemaChangesAreNeverLost(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := bootstrapCluster(t, 3)

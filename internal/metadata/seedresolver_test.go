@@ -9,7 +9,8 @@ import (
 	"time"
 )
 
-// scriptedDNS returns its answers in order and then repeats the last one. "" is a missing name.
+// scriptedDNS is a fake resolver that returns its answers in order and then repeats the last one.
+// An empty answer means that the name is not found.
 type scriptedDNS struct {
 	answers []string
 	lookups int

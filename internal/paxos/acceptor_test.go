@@ -81,8 +81,9 @@ func TestAcceptorRejectsInvalidRequests(t *testing.T) {
 	}
 }
 
-// TestAcceptorRepeats checks that a duplicate request gets the same reply and record, which may not
-// be durable yet, but that the node's own ballot is promised only once.
+// TestAcceptorRepeats checks that a duplicate request gets the same reply, and returns the record
+// again because the first write may not be durable yet. A duplicate Prepare for the node's own
+// ballot must be rejected instead, so that a restarted proposer cannot reuse the ballot.
 func TestAcceptorRepeats(t *testing.T) {
 	a := testAcceptor(t, 1, "", Record{})
 	for _, m := range []request{

@@ -223,9 +223,9 @@ func (e *explorer) runUncontended(w modelState, who, alive int) string {
 
 var exhaustive = flag.Bool("exhaustive", false, "walk further, for a minute")
 
-// TestExhaustive explores all executions of two proposers, with two ballots each, and three
-// acceptors. It runs without proposer crashes and, time permitting, with one. With one ballot
-// fewer, it also runs without pruning. With -exhaustive, both proposers may crash.
+// TestExhaustive model-checks two proposers and three acceptors. It explores one ballot per
+// proposer with one crash and no pruning, two ballots without crashes and, unless -short is set,
+// two ballots with one crash. With -exhaustive, both proposers may crash.
 func TestExhaustive(t *testing.T) {
 	walks := []exploration{
 		{maxCounter: 1, incarnations: [2]int{2, 1}, noPruning: true},

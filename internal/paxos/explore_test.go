@@ -238,8 +238,9 @@ func (e *explorer) deliverRequest(w modelState, number int) {
 	}
 	switch e.messages.list[a.reply].reply.Kind {
 	case Rejected:
-		// A rejection reveals used counters, which matters only if no other acceptor was asked. Any
-		// other attempt may end at any time anyway.
+		// Deliver a rejection only during the local prepare phase, where it tells the proposer
+		// which counters are used. In later phases it only ends the attempt, which the model can do
+		// at any time anyway.
 		if e.proposerStates.list[w.proposers[m.proposerIndex]].p.phase == phaseLocalPrepare && m.to == m.proposerIndex {
 			e.deliverReply(w, a.reply)
 		}

@@ -104,8 +104,8 @@ func TestProposerIsPreempted(t *testing.T) {
 	want(t, p.Start(), `prepare to "0" at 7: "", own false`)
 }
 
-// TestProposerReservesItsBallot checks that a proposer skips the counters that its node has used or
-// promised by consulting only its local acceptor.
+// TestProposerReservesItsBallot checks that a proposer retries with higher counters until its local
+// acceptor promises one, and only then contacts the other acceptors.
 func TestProposerReservesItsBallot(t *testing.T) {
 	p := testProposer(t, 3)
 	p.Start()

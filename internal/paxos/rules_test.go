@@ -54,7 +54,7 @@ type request struct {
 	to       int
 }
 
-// start begins an attempt.
+// start calls p.Start, and undoes the effects of FullMajority and SelfFirst if they are disabled.
 func (r rules) start(p *Proposer) Step {
 	s := p.Start()
 	if !r.FullMajority {
@@ -66,7 +66,8 @@ func (r rules) start(p *Proposer) Step {
 	return s
 }
 
-// wireBallot returns b as acceptors receive it.
+// wireBallot returns b as acceptors receive it. If NodeInBallot is disabled, all ballots get the
+// same node ID.
 func (r rules) wireBallot(p *Proposer, b Ballot) Ballot {
 	if !r.NodeInBallot {
 		b.Node = p.instance.acceptors[len(p.instance.acceptors)-1]
@@ -79,7 +80,7 @@ func (r rules) request(p *Proposer, s Step, to int) request {
 	return request{action: s.Action, instance: p.instance.number, ballot: r.wireBallot(p, s.Ballot), value: string(s.Value), to: to}
 }
 
-// deliverToAcceptor delivers a request to an acceptor.
+// deliverToAcceptor delivers m to a, bypassing the acceptor's checks for disabled rules.
 func (r rules) deliverToAcceptor(a *Acceptor, m request) (Reply, *Record, error) {
 	promised := a.record.Promised
 	if m.action == Prepare {
@@ -101,7 +102,7 @@ func (r rules) deliverToAcceptor(a *Acceptor, m request) (Reply, *Record, error)
 	return reply, record, err
 }
 
-// deliverToProposer delivers a reply to a proposer.
+// deliverToProposer delivers reply to p, bypassing the proposer's checks for disabled rules.
 func (r rules) deliverToProposer(p *Proposer, from ring.NodeID, reply Reply) Step {
 	if !r.NodeInBallot && reply.Kind != Rejected {
 		reply.Ballot.Node = p.self

@@ -9,9 +9,9 @@ import (
 // requestIDLifetime is how long a request ID can take effect after it was generated.
 const requestIDLifetime = 40
 
-// link is a value of the item, linked to the value that it was derived from. Evaluators follow the
-// chain back to a link made from an empty register, where request IDs were lost. The history
-// checker follows it further.
+// link is one version of the item, with a pointer to the version that it replaced. Evaluators
+// follow the chain only back to the last write to an empty register, because a purge discards
+// earlier request IDs. The history checker follows the whole chain.
 type link struct {
 	n       int // number of preceding links
 	parent  *link
@@ -25,7 +25,7 @@ type link struct {
 
 func (l *link) exists() bool { return l != nil && l.present }
 
-// find returns the link that the request created, or nil.
+// find returns the version in l's chain that the given request created, or nil.
 func (l *link) find(request int) *link {
 	for ; l != nil; l = l.parent {
 		if l.request == request {

@@ -18,7 +18,9 @@ func answerWith(value string, ballot uint64, floor, purgeLevel causal.HLC) Answe
 
 func bothOwnersQuorum(counted func(int) bool) bool { return counted(0) && counted(1) }
 
-// Reads and writes start from the same value, whichever owner answers first.
+// TestObsoleteValues checks when one owner's value is ignored because it is at or below the other
+// owner's tombstone GC threshold. Reads and writes must choose the same value, whichever owner
+// answers first.
 func TestObsoleteValues(t *testing.T) {
 	for _, c := range []struct {
 		name    string
@@ -64,8 +66,8 @@ func TestObsoleteValues(t *testing.T) {
 	}
 }
 
-// The reply to an Accept has no watermarks. Without those of the earlier reply, the only copy of a
-// live value would look obsolete.
+// A read must keep the watermarks from an owner's first reply, because the reply to its write-back
+// has none. Otherwise the only copy of a live value would look obsolete.
 func TestReadKeepsWatermarks(t *testing.T) {
 	var read Read[string]
 	read.Begin(bothOwnersQuorum)

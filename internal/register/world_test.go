@@ -9,7 +9,7 @@ import (
 // are replaced, the messages between them, and the glue around Register, Change and Read.
 // history_test.go has the clients and the checker.
 
-// plantedBug is a planted bug, which shows that the checker detects violations.
+// plantedBug names a deliberate protocol bug that the history checker must detect.
 type plantedBug string
 
 const (
@@ -152,8 +152,8 @@ func (w *world) giveUp(a *attempt) {
 	}
 }
 
-// admit accepts a request if the owners that it was planned with are still current. The request
-// runs later, as if it waited for a latch.
+// admit queues a request on its owner, or replies that the request's epoch is stale. The request
+// runs later, as if it had waited for a latch.
 func (w *world) admit(r request) {
 	o := w.owners[r.to]
 	if o.rebuilding {
@@ -323,8 +323,8 @@ func (w *world) maybePurge(i int) {
 	*r = Register[*link]{}
 }
 
-// epoch is a state of the ring: the layout base, or a rebalance from base to next (-1 if none).
-// Origins are the epochs that introduced these owners.
+// epoch is a state of the ring. base is the index of the current layout, and next is that of the
+// rebalance target, or -1. origin and nextOrigin are the epochs that introduced those layouts.
 type epoch struct{ base, next, origin, nextOrigin int }
 
 // members returns the owners in epoch e, from both layouts during a rebalance.

@@ -150,8 +150,8 @@ func TestFormats(t *testing.T) {
 	}
 }
 
-// Reading can resume at the end of a row only if rows are lines of the raw file. Otherwise End is
-// 0.
+// Reading can resume at a row's EndOffset only if the rows are lines of the raw file. Otherwise
+// EndOffset is 0.
 func TestResume(t *testing.T) {
 	const file = "{\"a\": 1}\n{\"a\": 2}\n{\"a\": 3}\n"
 	r, err := Open(strings.NewReader(file), Options{})
@@ -177,7 +177,7 @@ func TestResume(t *testing.T) {
 	}
 }
 
-// Reading any input terminates, and each row is JSON or empty, except in JSON Lines.
+// FuzzOpen checks that reading any input terminates and numbers the rows consecutively.
 func FuzzOpen(f *testing.F) {
 	for _, file := range []string{
 		"a,b\n1,2\n", "[{\"a\":1}]", "{\n\"a\":1}", "sep=;\na;b\n\"", "\xff\xfea\x00", "\x1f\x8b\x08",

@@ -144,8 +144,8 @@ func TestGuessedQuotingStopsAtMergedRows(t *testing.T) {
 	}
 }
 
-// Random tables are read back unchanged. With detected quoting, a difference requires a message
-// that names --quotes.
+// Random tables must be read back unchanged if the quoting style is given. If it is auto-detected,
+// any difference must come with a message that mentions --quotes.
 func TestTablesRoundTrip(t *testing.T) {
 	random := rand.New(rand.NewPCG(1, 2))
 	for n := range 450 {

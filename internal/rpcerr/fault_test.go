@@ -127,7 +127,7 @@ func TestTooOldNodeFault(t *testing.T) {
 	}
 }
 
-// Clients prefix every message with their operation, so the message must not start with it again.
+// An error message must not start with the operation's name, because clients add that prefix.
 func TestMessageOmitsOperation(t *testing.T) {
 	put := &coordinator.QuorumError{Op: "put", Kind: coordinator.ErrTooFewLiveReplicas,
 		Count: quorum.Count{Required: 3, Live: 2}}

@@ -22,7 +22,7 @@ var key = Key{1, 2, 3}
 // fixedRand returns a deterministic random source.
 func fixedRand() io.Reader { return rand.NewChaCha8([32]byte{7}) }
 
-// readFrom reads an object that is in memory.
+// readFrom returns a ReadFunc that reads from object.
 func readFrom(object []byte) ReadFunc {
 	return func(at, size int64) (io.ReadCloser, error) {
 		r := bytes.NewReader(object)

@@ -11,7 +11,8 @@ import (
 	"testing"
 )
 
-// indexedFullBackup returns a full backup of items. edit may falsify what the index is built from.
+// indexedFullBackup returns a sealed full backup of items. If edit is not nil, it can corrupt the
+// per-block bucket lists before the index is built from them.
 func indexedFullBackup(t testing.TB, items []Item, edit func([]BlockContent)) []byte {
 	t.Helper()
 	var packed bytes.Buffer
@@ -53,8 +54,8 @@ func filterBucket(items []Item, bucket uint64) (out []Item) {
 	return out
 }
 
-// TestBucketItems compares selective reads with filtered full reads. The larger cases have several
-// batches, and lanes that span blocks.
+// TestBucketItems checks that BucketItems returns exactly the items of one bucket, in order. The
+// larger cases have several batches, and lanes (groups of buckets) that span several blocks.
 func TestBucketItems(t *testing.T) {
 	for _, c := range []struct{ buckets, items, size int }{{1, 3, 9}, {3, 50, 9}, {200, 900, 9}, {30, 100, 90_000}} {
 		rng := rand.New(rand.NewPCG(1, uint64(c.buckets)))
@@ -80,7 +81,9 @@ func TestBucketItems(t *testing.T) {
 	}
 }
 
-// TestDamageNeverHidesItems changes each byte of an object, and truncates the object at each byte.
+// TestDamageNeverHidesItems corrupts and truncates an object at each byte of its blocks. Reading a
+// bucket must either fail or return all of its items, and must succeed if only the index is
+// damaged.
 func TestDamageNeverHidesItems(t *testing.T) {
 	items := makeItems(9, 20)
 	object := indexedFullBackup(t, items, nil)

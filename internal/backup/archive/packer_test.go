@@ -27,7 +27,7 @@ func orders(n, buckets int) []Item {
 	return items
 }
 
-// byLane returns the stored size of a log segment, including its bucket index.
+// byLane packs items into a log segment and returns its stored size, including the bucket index.
 func byLane(t testing.TB, p *Packer, items []Item) (size int) {
 	must(t, p.Begin(io.Discard))
 	for _, i := range items {
@@ -44,7 +44,8 @@ func byLane(t testing.TB, p *Packer, items []Item) (size int) {
 	return size
 }
 
-// bySection is the baseline. It divides a log segment by token, regardless of buckets.
+// bySection returns the baseline for byLane: a function that computes a log segment's size if its
+// blocks are split by token range instead of by bucket.
 func bySection(t testing.TB) func([]Item) int {
 	e, err := zstd.NewWriter(nil, zstd.WithEncoderLevel(zstd.SpeedFastest), zstd.WithEncoderConcurrency(1),
 		zstd.WithWindowSize(BlockSize))

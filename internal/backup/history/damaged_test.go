@@ -33,7 +33,8 @@ func TestOlderFullBackupReplacesDamagedOne(t *testing.T) {
 	}
 }
 
-// The log lacks restored items, so a full backup from before a restore is no substitute.
+// A restore does not write its items to the log, so PlanCut must not replace a damaged full backup
+// with one taken before the bucket was restored.
 func TestNoFallbackAcrossRestore(t *testing.T) {
 	h, name := withDamagedFullBackup(t)
 	_, err := h.PlanCut(t.Context(), Bucket{ID: 7, Created: withinSecond(0), RestoreStartedAt: withinSecond(6)}, second(9), second(0))

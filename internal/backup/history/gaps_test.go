@@ -13,8 +13,9 @@ import (
 	"github.com/starling-db/starling/test/memarchive"
 )
 
-// cluster writes the logs of three nodes for some seconds, with headers as older releases wrote
-// them. Node 3 is a member only from second join until second leave, and node 2 restarts at second 10.
+// cluster returns an archive with one log object per second from each of three nodes, using the
+// headers of older releases. Node 3 is a member only from second join until second leave, and node
+// 2 restarts at second 10.
 func cluster(t *testing.T, seconds, join, leave int) *memarchive.Backend {
 	place := memarchive.New()
 	writers := []*writer{{t: t, node: 1, process: 11}, {t: t, node: 2, process: 21}, {t: t, node: 3, process: 31}}
@@ -50,7 +51,8 @@ func TestGaps(t *testing.T) {
 	for name, c := range map[string]struct {
 		remove func(n archive.Name) bool
 		named  string
-		// lastGood is the last second that can be restored, and earlier is set if the error offers it.
+		// lastGood is the last restorable second. earlier is true if the error's LastCompleteTime
+		// must return that second.
 		lastGood int
 		earlier  bool
 	}{
@@ -91,7 +93,8 @@ func TestGaps(t *testing.T) {
 	}
 }
 
-// A node that joined and left between the sampled headers is noticed when the restore reads the log.
+// Planning reads only a sample of the log headers, so it can miss a node that was a member only
+// briefly. The loss of that node's log must still be detected when the cut is read.
 func TestReadingRevealsAMissingLog(t *testing.T) {
 	place := cluster(t, 40, 20, 30)
 	for _, text := range place.Names() {
@@ -122,7 +125,7 @@ func TestReadSamplesFewHeaders(t *testing.T) {
 	}
 }
 
-// An object that is written after its folder was listed is not missing.
+// An object that is uploaded after its folder was listed must not be reported as missing.
 func TestListingRace(t *testing.T) {
 	place := cluster(t, 20, 99, 99)
 	var names []archive.Name
@@ -139,7 +142,8 @@ func TestListingRace(t *testing.T) {
 	}
 }
 
-// In a large cluster, each header names only a few peers.
+// In a large cluster, each log header lists only a few members. The archive must still be
+// restorable, and the loss of a node's log must still be detected.
 func TestPartialMemberLists(t *testing.T) {
 	place := memarchive.New()
 	for node := range byte(20) {
@@ -202,8 +206,8 @@ func TestPartialCutSalvagesAFullBackup(t *testing.T) {
 	}
 }
 
-// A node can be a member before the first sampled header that names it, and be omitted in between
-// because it is down.
+// Log headers omit a node while it is down, so the node may have joined long before the first
+// sampled header that lists it. The loss of its log must be detected for those earlier times too.
 func TestMissingLogOfANodeThatWasDown(t *testing.T) {
 	w := &writer{t: t, backend: memarchive.New(), node: 1, process: 1}
 	for s := range 40 {
@@ -213,7 +217,7 @@ func TestMissingLogOfANodeThatWasDown(t *testing.T) {
 		}
 		w.log(second(s), second(s+1), nil)
 	}
-	// The name of the metadata adds the header of second 20 to the sample.
+	// A metadata object at second 20 makes Read sample the log header of that second.
 	w.backend.Change(archive.MetadataName{At: second(20), Fingerprint: 1}.String(), func([]byte) []byte { return []byte("unread") })
 	cut, err := read(t, w.backend).PlanCut(t.Context(), Bucket{ID: 7, Created: withinSecond(0)}, second(15), second(0))
 	if err == nil {

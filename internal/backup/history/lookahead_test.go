@@ -9,7 +9,8 @@ import (
 	"github.com/starling-db/starling/test/memarchive"
 )
 
-// A rejection after the cut is read from the original log objects if their pack is damaged.
+// A proposal made before the restore time may be rejected after it. If the pack that records the
+// rejection is damaged, the restore must find the rejection in the original log objects.
 func TestRejectionsAreReadDespiteADamagedPack(t *testing.T) {
 	ballot := func(n int) causal.Ballot { return causal.Ballot{Number: uint64(withinSecond(n)), Actor: 1} }
 	put := func(on causal.State, n int, value string) causal.State {

@@ -12,8 +12,8 @@ import (
 	"github.com/starling-db/starling/test/memarchive"
 )
 
-// A touch in the log applies to the full backup's copy of its version. It does not resurrect a
-// version that the full backup lacks.
+// A touch (an expiry update) in the log must apply to the matching version in the full backup. It
+// must not resurrect a version that the full backup lacks.
 func TestTouchOlderThanFullBackup(t *testing.T) {
 	place := memarchive.New()
 	w := &writer{t, place, 1, 11, 0, nil}

@@ -10,7 +10,8 @@ import (
 	"github.com/starling-db/starling/test/memarchive"
 )
 
-// TestReadingRevealsAnOverflow checks that a cut fails on an overflow that planning did not sample.
+// TestReadingRevealsAnOverflow checks that reading a cut fails if a log object records a spool
+// overflow, even if planning did not sample that object's header.
 func TestReadingRevealsAnOverflow(t *testing.T) {
 	w := &writer{t: t, backend: memarchive.New(), node: 1, process: 1}
 	for i := range 5 {

@@ -27,7 +27,7 @@ func packState(t *testing.T, s causal.State) (*archive.Packer, *bytes.Buffer) {
 	return p, blocks
 }
 
-// logState writes a log object with one state, in the second of its ballot.
+// logState writes a log object that contains s and covers the second of s's ballot timestamp.
 func (w *writer) logState(t *testing.T, s causal.State) {
 	from := causal.HLC(s.Ballot().Number).Boundary()
 	end := causal.NewHLC(from.Millis()+1001, 0).Boundary()

@@ -9,13 +9,15 @@ import (
 	"github.com/starling-db/starling/test/memarchive"
 )
 
-// restart describes the archive of two nodes. Process 21 of node 2 uploads until second 20. Process
-// 22 starts at second 30 from a disk that remembers the uploads up to second disk.
+// restart describes a two-node archive in which node 2 restarts. Its first process (ID 21) uploads
+// until second 20. Its second process (ID 22) starts at second 30, from a disk that records only
+// the uploads up to second diskArchivedUntil.
 type restart struct {
 	disk int
-	// spooled is the end of the segments that process 22 finds in the spool and uploads first.
+	// spooled is the last second of the segments that process 22 finds in the spool and uploads
+	// first.
 	spooled int
-	// early makes node 1 count process 22 as archived before its first upload.
+	// early makes node 1 report archive progress for process 22 before that process's first upload.
 	early bool
 	// old is the node that runs an older release.
 	old byte
@@ -100,7 +102,8 @@ func TestRollbackDoesNotHideAMissingTail(t *testing.T) {
 					}
 				}
 				h := read(t, place)
-				// The other ranges start at the low watermarks of later full backups.
+				// A nonzero start simulates a restore that reads the log from the low watermark of
+				// a later full backup.
 				for _, from := range []int{0, 19, 30} {
 					_, err := h.PlanLogOnlyCut(t.Context(), Bucket{ID: 7}, second(from), second(35))
 					if _, ok := errors.AsType[*IncompleteError](err); !ok || !strings.Contains(err.Error(), "log/02") {

@@ -204,8 +204,9 @@ func TestSmallBucketReadsLittle(t *testing.T) {
 	}
 }
 
-// TestSmallBucketLeavesABusyLane starts with more equally busy buckets than there are lanes. Then
-// most of the writes go to the buckets that share a lane with bucket 1.
+// TestSmallBucketLeavesABusyLane checks that a small bucket stays cheap to restore after a bucket
+// in the same lane (a group of buckets that share blocks) becomes busy. The test starts with more
+// equally busy buckets than lanes, so that buckets have to share.
 func TestSmallBucketLeavesABusyLane(t *testing.T) {
 	const buckets, rate = 2 * archive.NumLanes, 400
 	writes, busy := 0, uint64(0)
@@ -218,7 +219,8 @@ func TestSmallBucketLeavesABusyLane(t *testing.T) {
 		}
 		return busy
 	})
-	// The first segment is the same in every run, so a trial shows which bucket is the neighbor.
+	// Lane assignment for the first segment is deterministic, so a dry run shows which bucket will
+	// share a lane with bucket 1.
 	var p archive.Packer
 	must(t, p.Begin(io.Discard))
 	for range rate {
@@ -240,7 +242,8 @@ func TestSmallBucketLeavesABusyLane(t *testing.T) {
 	}
 }
 
-// TestChangesKeepTheirOrderInAPack shifts the load between buckets, so that buckets change lanes.
+// TestChangesKeepTheirOrderInAPack checks that ForEachChange returns each bucket's changes in write
+// order, even if shifting load moves the bucket between lanes.
 func TestChangesKeepTheirOrderInAPack(t *testing.T) {
 	const seconds, rate, buckets = 40, 400, 45
 	writes := 0

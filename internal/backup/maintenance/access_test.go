@@ -10,7 +10,8 @@ import (
 	"github.com/starling-db/starling/internal/backup/history"
 )
 
-// accessWorld returns a world of 60 ticks with access copies at some ticks, and the copies' names.
+// accessWorld simulates 60 ticks and archives an access copy (a snapshot of users and permissions)
+// at each of the given ticks. It also returns the object names of the copies.
 func accessWorld(t *testing.T, ticks ...int) (w *world, names []string) {
 	w = newWorld(t, 3, 60)
 	for _, tick := range ticks {

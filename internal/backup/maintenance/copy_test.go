@@ -76,8 +76,8 @@ func TestCopiesCanBeRestored(t *testing.T) {
 	}
 }
 
-// TestCopyRecordsCoverage checks that no coverage note includes an object's time range before the
-// object arrives, so restores cannot run without it.
+// TestCopyRecordsCoverage checks that Copy records a time range as covered only after it has copied
+// the range's log objects. Otherwise a restore from an unfinished copy could miss writes.
 func TestCopyRecordsCoverage(t *testing.T) {
 	w := newWorld(t, 123, 60)
 	to := newFaultyStore()

@@ -8,7 +8,8 @@ import (
 	"github.com/starling-db/starling/internal/backup/archive"
 )
 
-// A node that joins just after a restore point is named in headers that prune keeps for that point.
+// If a node joins just after a restore point, prune keeps log headers that list the node but may
+// delete the node's log. Restore and Verify must not report that log as missing.
 func TestRestorePointBeforeAJoinSurvivesPrune(t *testing.T) {
 	const point = 32
 	for seed := range uint64(2) {
@@ -34,7 +35,8 @@ func TestRestorePointBeforeAJoinSurvivesPrune(t *testing.T) {
 	}
 }
 
-// A concurrent prune deletes objects after they were listed, and before they are read.
+// Restore, Survey, Verify and Copy must succeed if a concurrent prune deletes objects between
+// listing and reading.
 func TestReadersTolerateAConcurrentPrune(t *testing.T) {
 	w := newWorld(t, 5, 80)
 	recent := at(w.now - sampleInterval)

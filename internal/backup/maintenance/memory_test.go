@@ -18,8 +18,8 @@ type faultyStore struct {
 	modTime time.Time // the modification time reported for every object
 
 	mu sync.Mutex
-	// changes counts creates and deletes. If the second field is nonzero, it simulates a crash: the
-	// change with that number and all later ones have no effect.
+	// changes counts creates and deletes. A nonzero crashAtChange simulates a crash: the change
+	// with that number and all later ones fail.
 	changes, crashAtChange int
 	read                   map[string]bool // names of the objects that were read
 }

@@ -192,8 +192,8 @@ func TestPruneSparesTheLastDay(t *testing.T) {
 	}
 }
 
-// TestPruneKeepsNewestFullBackups uses metadata that omits the buckets, and nodes that have taken
-// no full backup for two days.
+// TestPruneKeepsNewestFullBackups checks that prune keeps the newest full backup of each token
+// range, even if that backup is two days old and the metadata lists none of its buckets.
 func TestPruneKeepsNewestFullBackups(t *testing.T) {
 	w := newWorld(t, 12, 100)
 	newest := make(map[int]archive.Name) // by token range
@@ -284,7 +284,7 @@ func TestPruneWithMissingPrerequisites(t *testing.T) {
 	}
 }
 
-// TestPruneSkipsUnreadableObjects damages objects that prune would delete, and adds objects of
+// TestPruneSkipsUnreadableObjects checks that prune deletes neither damaged objects nor objects of
 // unknown kinds.
 func TestPruneSkipsUnreadableObjects(t *testing.T) {
 	w := newWorld(t, 10, 100)
@@ -302,7 +302,8 @@ func TestPruneSkipsUnreadableObjects(t *testing.T) {
 	for _, name := range foreign {
 		w.memory.put(name, []byte{})
 	}
-	// The planner reads the header of this log object because it is the last one before a restart.
+	// Planning finds both damaged objects. It reads the log object's header because that object is
+	// the last one before a restart.
 	if p, err = w.open(w.memory).PlanPrune(t.Context(), folder, day); err != nil || len(p.Damaged) != 2 {
 		t.Fatalf("%v, %v", p.Damaged, err)
 	}
@@ -358,7 +359,8 @@ func TestPruneDeletesPackedOriginals(t *testing.T) {
 	}
 }
 
-// TestPruneDetectsConcurrentRuleChange adds a restore point between PlanPrune and Apply.
+// TestPruneDetectsConcurrentRuleChange checks that Apply fails and deletes nothing if a restore
+// point was added after PlanPrune.
 func TestPruneDetectsConcurrentRuleChange(t *testing.T) {
 	w := newWorld(t, 11, 100)
 	a := w.open(w.memory)

@@ -94,7 +94,8 @@ func TestOlderVersionsAreUsed(t *testing.T) {
 	}
 }
 
-// TestLockedObjectsSuffice deletes every object whose lock was not extended.
+// TestLockedObjectsSuffice checks that ExtendLocks locks every object needed to restore the
+// retained times, by deleting all other objects.
 func TestLockedObjectsSuffice(t *testing.T) {
 	w := newWorld(t, 1, 60)
 	a, locked := w.open(w.memory), make(map[string]time.Time)

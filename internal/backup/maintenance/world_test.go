@@ -31,7 +31,7 @@ const (
 	tick           = 2 * time.Hour
 	folder         = "00112233445566778899aabbccddeeff"
 	nodes          = 3
-	keysPerBucket  = 6 // keys per bucket
+	keysPerBucket  = 6
 	numTokenRanges = 4 // token ranges into which full backups are split
 )
 
@@ -60,7 +60,7 @@ type writer struct {
 	numFullBackups  uint64
 	archived        causal.HLC
 	pending         []logSegment
-	unpacked        []archive.Name // objects since the last pack; their segments are below
+	unpacked        []archive.Name // log objects uploaded since the last pack
 	parts           []logSegment
 }
 

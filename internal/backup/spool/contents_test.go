@@ -12,7 +12,7 @@ import (
 	"github.com/starling-db/starling/internal/backup/archive"
 )
 
-// onOpen returns a file system on which opening a file returns the error of hook.
+// onOpen wraps fs so that Open first calls hook and fails if hook returns an error.
 func onOpen(fs vfs.FS, hook func() error) vfs.FS {
 	return errorfs.Wrap(fs, errorfs.InjectorFunc(func(op errorfs.Op) error {
 		if op.Kind != errorfs.OpOpen {
@@ -22,8 +22,8 @@ func onOpen(fs vfs.FS, hook func() error) vfs.FS {
 	}))
 }
 
-// TestBacklogDoesNotAccumulateBucketLists simulates an archive outage, during which the lists of
-// the buckets in each block must not grow with the spool.
+// TestBacklogDoesNotAccumulateBucketLists checks that the spool keeps per-block bucket lists in
+// memory for at most 1,000 files, so that memory stays bounded during an archive outage.
 func TestBacklogDoesNotAccumulateBucketLists(t *testing.T) {
 	s := open(t, vfs.NewMem())
 	for n := 1; n <= 1200; n++ {
@@ -44,7 +44,8 @@ func TestBacklogDoesNotAccumulateBucketLists(t *testing.T) {
 	}
 }
 
-// TestRetriesDoNotInspectAgain retries an upload after a restart, as a node does during an outage.
+// TestRetriesDoNotInspectAgain checks that a reopened spool reads a file to rebuild its bucket
+// lists only once, not on every retry of the upload.
 func TestRetriesDoNotInspectAgain(t *testing.T) {
 	fs, opened := vfs.NewMem(), 0
 	_, err := open(t, fs).writeSecond(1)

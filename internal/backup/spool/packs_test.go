@@ -7,7 +7,8 @@ import (
 	"github.com/starling-db/starling/internal/backup/archive"
 )
 
-// TestPacks archives half an hour of log, with one object every two seconds.
+// TestPacks checks that half an hour of log objects, one every two seconds, forms three ten-minute
+// packs.
 func TestPacks(t *testing.T) {
 	var p Packs
 	var got []*Pack

@@ -95,8 +95,8 @@ func TestSingleBlocks(t *testing.T) {
 	}
 }
 
-// TestReadAfterRestart checks that after a restart, the oldest remaining segment bounds the time
-// range that may have been removed.
+// TestReadAfterRestart checks that a reopened spool, which does not know which files it deleted
+// earlier, uses its oldest remaining segment to decide whether a read may be incomplete.
 func TestReadAfterRestart(t *testing.T) {
 	fs := vfs.NewMem()
 	s := open(t, fs)

@@ -20,8 +20,8 @@ import (
 	"time"
 )
 
-// cloud is a loopback server that plays S3, STS, the container agent and instance metadata. A store
-// that it opens has a private environment and cannot dial any other address.
+// cloud is a loopback server that fakes S3, STS, the container credentials agent and the instance
+// metadata service. Stores that it opens use a fake environment and cannot dial any other address.
 type cloud struct {
 	*httptest.Server
 	t   *testing.T

@@ -176,7 +176,8 @@ func TestModeIsInherited(t *testing.T) {
 	}
 }
 
-// TestSharedByUsers runs copies of the test binary under different user IDs that share one group.
+// TestSharedByUsers checks that users who share a group can write to and prune the same archive
+// directory. It runs the test binary under a different user ID for each role.
 func TestSharedByUsers(t *testing.T) {
 	const group, variable = 54320, "STORE_TEST_ROLE"
 	if role, root, ok := strings.Cut(os.Getenv(variable), ":"); ok {

@@ -11,7 +11,8 @@ import (
 
 const proxyPage = "<html><body><h1>Back soon</h1></body></html>"
 
-// behindProxy returns a store with the object "a". From then on, proxy may answer requests.
+// behindProxy returns an S3 store that contains the object "a". Later requests go to proxy first,
+// which returns true if it has responded.
 func behindProxy(t *testing.T, policy retryPolicy, proxy func(http.ResponseWriter, *http.Request) bool) *Store {
 	var active atomic.Bool
 	address, o := s3(t, func(w http.ResponseWriter, r *http.Request) bool { return active.Load() && proxy(w, r) })

@@ -188,7 +188,8 @@ func TestBrokenReadIsNotTheEndOfTheObject(t *testing.T) {
 	}
 }
 
-// TestReadIsResumedFromTheSameVersion uses a store that replaces the object after the first response.
+// TestReadIsResumedFromTheSameVersion replaces an object during an interrupted read. The read must
+// fail instead of mixing two versions, even if the server ignores If-Match.
 func TestReadIsResumedFromTheSameVersion(t *testing.T) {
 	for _, honorsIfMatch := range []bool{true, false} {
 		address, o := s3(t, func(w http.ResponseWriter, r *http.Request) bool {

@@ -22,8 +22,8 @@ import (
 
 func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
 
-// s3 starts an S3 server with a bucket "vault". before, if not nil, sees each request and may
-// answer it.
+// s3 starts a fake S3 server with the bucket "vault". If before is not nil, it receives each
+// request first and returns true if it has responded.
 func s3(t *testing.T, before func(http.ResponseWriter, *http.Request) bool) (address string, o Options) {
 	t.Helper()
 	backend := s3mem.New()
@@ -56,7 +56,7 @@ func open(t *testing.T, address string, o Options) *Store {
 	return s
 }
 
-// forEachBackend runs a test on a directory and on a store that speaks S3.
+// forEachBackend runs test against a directory store and an S3 store.
 func forEachBackend(t *testing.T, test func(t *testing.T, s *Store)) {
 	t.Run("directory", func(t *testing.T) { test(t, open(t, "file://"+t.TempDir(), Options{})) })
 	t.Run("s3", func(t *testing.T) {

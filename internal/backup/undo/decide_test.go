@@ -9,8 +9,8 @@ import (
 
 func second(n int64) causal.HLC { return causal.NewHLC(n*1000, 0) }
 
-// TestDecide covers the states that are hard to produce in a cluster. The window is from second 10
-// to second 20, and the time is second 30.
+// TestDecide checks the undo decision for item states that are hard to produce in a cluster. It
+// undoes the writes from second 10 to second 20, and the current time is second 30.
 func TestDecide(t *testing.T) {
 	r, key := rules{from: second(10), to: second(20)}, causal.ItemKey{Bucket: 1, Partition: []byte("k")}
 	value := func(at int64, text string, edits ...func(*causal.Version)) causal.Version {

@@ -34,8 +34,8 @@ func TestBatchSizer(t *testing.T) {
 	}
 }
 
-// A batch that was cut short, by its size in bytes or by a repeated key, does not show that a full
-// one would be fast.
+// A fast partial batch (cut short by the byte limit or a repeated key) must not increase the batch
+// size, because a full batch might be slow.
 func TestBatchSizerIgnoresSmallBatches(t *testing.T) {
 	s := newBatchSizer(100, false, importTimeout)
 	if s.record(3, time.Millisecond); s.limit() != 100 {

@@ -8,7 +8,8 @@ import (
 	"github.com/starling-db/starling/internal/cli/cmdenv"
 )
 
-// If an export with --force is killed, --resume must not find the position of the export before it.
+// An export with --force must delete the old state file at once. Otherwise, if the export is
+// killed, --resume would use the previous export's position.
 func TestExportDiscardsStaleState(t *testing.T) {
 	path := filepath.Join(t.TempDir(), "out")
 	f := &exportFlags{outputPath: path, statePath: path + exportStateSuffix, force: true}

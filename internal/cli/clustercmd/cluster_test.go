@@ -6,8 +6,8 @@ import (
 	"github.com/starling-db/starling/client"
 )
 
-// A node's staged change replaces its earlier one, whatever their kinds, and the user must be
-// warned.
+// Staging a change for a node replaces its earlier staged change, even one of another kind.
+// supersededChanges must return the earlier change so that the user is warned.
 func TestReplacedChanges(t *testing.T) {
 	weight, zone := client.RingChange{Kind: client.WeighNode, Node: "n3", Weight: 2},
 		client.RingChange{Kind: client.MoveNode, Node: "n3", Zone: "b"}

@@ -168,7 +168,8 @@ func TestScalingSteps(t *testing.T) {
 			t.Errorf("%s: %s, want %s", what, got, test.step)
 		}
 	}
-	// This step precedes an upgrade that grows one set and shrinks the other.
+	// With --leave-only, which runs before an upgrade that grows one set and shrinks another, the
+	// step only removes nodes.
 	next, err := scaleTarget{[]nodeSet{{"s", 5}, {"a", 1}}, true}.nextStep(
 		scaleFixture{members: three + " a-0 a-1"}.view())
 	if got := stepText(next, err); got != "-a-1" {

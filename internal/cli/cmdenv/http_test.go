@@ -12,8 +12,9 @@ import (
 	"github.com/starling-db/starling/internal/nodehttp"
 )
 
-// TestHTTPClientVerifiesNode requests a page of node b from servers that identify themselves as the
-// current release and as older releases do.
+// TestHTTPClientVerifiesNode checks that the client accepts a response only from the intended node.
+// Current releases identify themselves with an ID header; older ones report only a name, or
+// nothing.
 func TestHTTPClientVerifiesNode(t *testing.T) {
 	id, otherID := client.NodeID{1}, client.NodeID{2}
 	report := func(name, cluster string) string {
@@ -63,8 +64,8 @@ func TestHTTPClientVerifiesNode(t *testing.T) {
 	}
 }
 
-// TestHTTPClientWithSharedClientHost checks that each node's page comes from that node when the
-// nodes advertise the same HTTP address, at which only the first one answers.
+// TestHTTPClientWithSharedClientHost checks that the client reaches the right node even if all
+// nodes advertise the first node's HTTP address.
 func TestHTTPClientWithSharedClientHost(t *testing.T) {
 	for _, sendsID := range []bool{true, false} {
 		var nodes []client.NodeStatus

@@ -14,7 +14,7 @@ import (
 	"github.com/starling-db/starling/internal/nodehttp"
 )
 
-// Each node logs a host that only the other node's settings list.
+// A host name in one node's log must be anonymized even if only another node's settings list it.
 func TestBundleAnonymizesHostsOfOtherNodes(t *testing.T) {
 	nodes := []client.NodeStatus{{Name: "a"}, {Name: "b"}}
 	for i := range nodes {

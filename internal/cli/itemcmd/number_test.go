@@ -10,8 +10,8 @@ import (
 	"github.com/starling-db/starling/internal/cli/cmdenv"
 )
 
-// A retried addition has no sum if another client has since written the counter. A script must not
-// mistake that for 0.
+// A retried addition cannot return the new value if another client has since written the counter.
+// The output must not show that unknown value as 0.
 func TestUnknownCounterValue(t *testing.T) {
 	known := &client.Added{Number: 7, Written: &client.Written{Dot: client.Dot{HLC: 1, Actor: 1}}}
 	unknown := &client.Added{Written: &client.Written{Repeated: true}}

@@ -7,8 +7,8 @@ import (
 	"testing"
 )
 
-// Each word in a type's JSON field list names a struct field, and each exported field is listed,
-// except for those that were never part of the JSON output.
+// Every entry in jsonFieldsByType must name a struct field, and every exported field must have an
+// entry unless it is deliberately omitted from the JSON output.
 func TestJSONFieldLists(t *testing.T) {
 	without := []string{
 		"client.RingDescription.History", "client.RingChange.Gone", "render.KeyLocation.Location",

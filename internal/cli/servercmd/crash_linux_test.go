@@ -19,7 +19,8 @@ import (
 	"github.com/starling-db/starling/internal/cli/cmdenv"
 )
 
-// crashEnv makes the test binary run a server and then crash in the way that the variable names.
+// crashEnv is the environment variable that makes the test binary run a server and crash. Its value
+// selects the kind of crash.
 const crashEnv = "CRASH_BY"
 
 func TestMain(m *testing.M) {

@@ -12,7 +12,7 @@ import (
 	"github.com/starling-db/starling/node/config"
 )
 
-// lateDNS resolves every name from the given time on.
+// lateDNS is a fake resolver that fails all lookups until the given time.
 type lateDNS time.Time
 
 func (d lateDNS) LookupHost(_ context.Context, host string) ([]string, error) {

@@ -32,8 +32,8 @@ func TestLatencyBuckets(t *testing.T) {
 func TestClientLatencyThrottlesRepair(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		b := New(Settings{RepairRate: 16 << 20, MaxSlowdown: 2, Now: time.Now})
-		// second simulates one second of requests. The first slow requests take a second each, and
-		// the rest have latency took.
+		// Simulates one second of client requests. slow is the number of requests that take a full
+		// second; the others have the given latency.
 		second := func(requests int, took time.Duration, slow int, worked bool) {
 			for i := range requests {
 				if i < slow {
@@ -118,8 +118,8 @@ func TestClientLatencyThrottlesRepair(t *testing.T) {
 	})
 }
 
-// While one session yields to clients, another can take the slot, and the wait is counted. A
-// session that ends while yielding does not release the other's slot.
+// While an anti-entropy session waits in Yield, another session can take its slot, and the wait
+// counts as throttled time. A session whose Yield fails must not release the other session's slot.
 func TestYieldReleasesSessionSlot(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		b := New(Settings{RepairRate: 1, Now: time.Now})

@@ -8,8 +8,8 @@ import (
 	"golang.org/x/time/rate"
 )
 
-// With active clients, streaming starts slowly and speeds up while their latency is acceptable.
-// Without clients, it runs at the configured rate immediately.
+// After each interval, slow start doubles the stream rate if few latency samples were slow, and
+// halves it if most were.
 func TestRamp(t *testing.T) {
 	now := time.Unix(0, 0)
 	g := slowStart{intervalStart: now}
@@ -37,8 +37,8 @@ func TestRamp(t *testing.T) {
 	}
 }
 
-// A source's report of client load expires after sourceLoadReportTTL. Until a source has replied,
-// it is assumed to have clients.
+// Streaming is throttled while a source node reports client load, and before the first reply from a
+// source. A report expires after sourceLoadReportTTL.
 func TestSourceLoadLimitsStreamRate(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		const most = 50 << 20

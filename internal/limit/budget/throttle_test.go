@@ -19,7 +19,8 @@ func repeat(times int, o observed) (all []observed) {
 	return all
 }
 
-// The maximum rate is 256, the initial rate is 16, and the minimum rate is 1.
+// TestThrottle checks the repair rate after a series of client latency samples. The maximum rate is
+// 256, the initial rate is 16, and the minimum rate is 1.
 func TestThrottle(t *testing.T) {
 	usual := observed{10, 100, true}
 	after := func(parts ...[]observed) (all []observed) {

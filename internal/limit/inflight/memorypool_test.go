@@ -150,7 +150,8 @@ func TestQuotasStayWithinPool(t *testing.T) {
 	}
 }
 
-// A request that grows its reservation keeps its data in memory, so at most one new request precedes it.
+// A request that grows its reservation already has data in memory, so it gets priority: at most one
+// queued request is admitted before it.
 func TestGrowingRequestSkipsQueue(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		pool := NewMemoryPool(100)

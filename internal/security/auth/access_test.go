@@ -74,8 +74,8 @@ type event struct {
 	seen  map[int]bool // revocations that the granting node had observed
 }
 
-// TestRevocationWins has nodes grant, revoke and merge one permission at random. The permission is
-// active only if a grant observed every revocation.
+// TestRevocationWins randomly grants, revokes and merges one permission on several nodes. The
+// permission must be active only if some grant was made after observing every known revocation.
 func TestRevocationWins(t *testing.T) {
 	for seed := range uint64(300) {
 		rng := rand.New(rand.NewPCG(seed, 1))

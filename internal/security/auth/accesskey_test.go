@@ -48,8 +48,9 @@ func TestAlteredAccessKeyIDs(t *testing.T) {
 	}
 }
 
-// The expected values follow the formats page and were computed independently. Changing them
-// invalidates all access keys in use.
+// TestAccessKeyFormat pins the derivation of the secret, because a change would invalidate all
+// access keys in use. The expected values were computed independently from
+// docs/internals/formats.md.
 func TestAccessKeyFormat(t *testing.T) {
 	const id = "SLK1BIBWC4DQBGVGH4TM2NW3LYDW"
 	const want = "ae7db1833fbef9e80a9a832f60e8528c046c03f4ebbef8d9d9b45f4ea3c894dc"

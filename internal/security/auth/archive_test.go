@@ -19,7 +19,7 @@ func noError(t *testing.T, err error) {
 	}
 }
 
-// archivedCopy returns the manager's copy after a round trip through its encoding.
+// archivedCopy returns m.ArchiveCopy after encoding and decoding it.
 func (m *Manager) archivedCopy(t *testing.T) ArchiveCopy {
 	t.Helper()
 	c, err := m.ArchiveCopy()

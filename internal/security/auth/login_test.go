@@ -182,8 +182,8 @@ func TestPerAddressLoginLimit(t *testing.T) {
 	}
 }
 
-// TestPasswordsMerge has nodes change passwords and merge at random. A password is active only if
-// its writer had observed all other known changes.
+// TestPasswordsMerge randomly changes and merges a password on several nodes. A password must be
+// active only if the node that set it had observed all other known changes.
 func TestPasswordsMerge(t *testing.T) {
 	type change struct {
 		hash string
@@ -239,7 +239,8 @@ func FuzzParseHash(f *testing.F) {
 	})
 }
 
-// During disaster recovery, applications retry their passwords before the users are restored.
+// During disaster recovery, applications may try to log in before the users are restored. The same
+// password must work as soon as it is imported, despite the earlier failure.
 func TestLoginSucceedsAfterPasswordIsImported(t *testing.T) {
 	var clock causal.HLC
 	old, m := newManagerWithKey(t, 1, &clock), newManagerWithKey(t, 2, &clock)

@@ -50,7 +50,8 @@ func TestRevokeToken(t *testing.T) {
 	m.wantTokenUser(t, "the twin of a revoked token", twin.Text.Reveal(), noon, "admin")
 }
 
-// Releases without token IDs issue tokens that have only the first three claims.
+// Tokens from releases without token IDs lack the newer TokenClaims fields, but must still be
+// revocable.
 func TestRevokeTokenOfOlderRelease(t *testing.T) {
 	var clock causal.HLC
 	m := newManagerWithKey(t, 1, &clock)

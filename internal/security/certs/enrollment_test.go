@@ -16,7 +16,7 @@ import (
 	pb "github.com/starling-db/starling/proto/starling/v1"
 )
 
-// signer serves Sign for a node, as it does on its client port.
+// signer is a gRPC server that implements only the Sign RPC of a node's client port.
 type signer struct {
 	pb.UnimplementedClusterServer
 	k *Manager

@@ -23,7 +23,8 @@ func mustOpen(d *directory) *Manager {
 	return k
 }
 
-// Both kinds of automatic certificate are renewed when Validity says so, with 30 days left.
+// Self-issued and enrolled certificates must be renewed at Validity().Renews, 30 days before they
+// expire.
 func TestValidityOfRenewedCertificates(t *testing.T) {
 	issuer := newDirectory(t)
 	enrolled := newJoiningDirectory(t, issuer.token(node("n4"), issuer.serve()))
@@ -55,8 +56,8 @@ func TestValidityNearCAExpiry(t *testing.T) {
 	}
 }
 
-// Other tools issue certificates that outlive their CA. An expiring CA that is trusted but is not
-// in the chain does not matter.
+// A certificate issued by another tool may outlive its CA, so Validity must report the CA's
+// expiration. It must ignore trusted CAs that are not in the certificate's chain.
 func TestValidityOfFixedCertificate(t *testing.T) {
 	d := newDirectory(t)
 	pair := d.issue(node("n4"), 90*day)
