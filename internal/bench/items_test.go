@@ -52,7 +52,7 @@ func TestZipfian(t *testing.T) {
 		t.Errorf("the most popular item is %d, want %d", hottest, want)
 	}
 	if least := slices.Min(drawn); least == 0 {
-		t.Error("some item is never asked for")
+		t.Error("an item was never chosen")
 	}
 }
 
@@ -86,7 +86,7 @@ func TestParseDistribution(t *testing.T) {
 		}
 	}
 	if _, err := ParseDistribution("normal"); err == nil {
-		t.Error("an unknown distribution was taken")
+		t.Error("an unknown distribution was accepted")
 	}
 }
 
@@ -101,7 +101,7 @@ func TestInsertsInAnyOrder(t *testing.T) {
 		}
 	}
 	if len(items.ackedOutOfOrder) != 0 {
-		t.Errorf("%d items are remembered for nothing", len(items.ackedOutOfOrder))
+		t.Errorf("%d entries remain in ackedOutOfOrder, want 0", len(items.ackedOutOfOrder))
 	}
 }
 
@@ -119,13 +119,13 @@ func TestKeys(t *testing.T) {
 		t.Fatal(err)
 	}
 	if string(other.Key(1).Partition) != string(flat.Key(1).Partition) {
-		t.Error("items that are loaded have other keys in another run")
+		t.Error("the keys of loaded items differ between runs")
 	}
 	if string(other.Key(5001).Partition) == string(flat.Key(5001).Partition) {
 		t.Error("items that are inserted have the same keys in another run")
 	}
 	if _, err := NewKeySpace(0, false, 0); err == nil {
-		t.Error("no items at all were taken")
+		t.Error("an empty key space was accepted")
 	}
 }
 

@@ -20,7 +20,7 @@ func TestHistogramBuckets(t *testing.T) {
 		t.Errorf("%v, want %v", got, want)
 	}
 	if got := toHistogramBuckets(newHistogram()); got != nil {
-		t.Errorf("%v of nothing", got)
+		t.Errorf("an empty histogram has buckets %v", got)
 	}
 }
 
@@ -52,6 +52,6 @@ func TestLatency(t *testing.T) {
 		}
 	}
 	if newLatency(newHistogram()) != (Latency{}) {
-		t.Error("nothing has a latency")
+		t.Error("an empty histogram has a nonzero latency")
 	}
 }

@@ -128,7 +128,7 @@ func TestUnstartedOperations(t *testing.T) {
 			t.Errorf("%d done, %d not started", r.All.Done, r.NotStarted)
 		}
 		if most.Load() != 2 {
-			t.Errorf("%d under way at once", most.Load())
+			t.Errorf("%d operations in flight at once, want 2", most.Load())
 		}
 	})
 }
@@ -189,7 +189,7 @@ func TestErrorsAreCountedByKind(t *testing.T) {
 			t.Errorf("%+v", r.All)
 		}
 		if r.ErrorFraction() != 0.3 || r.Attempts() != 100 || r.All.PerSecond != 70 {
-			t.Errorf("share %v of %d, %v a second", r.ErrorFraction(), r.Attempts(), r.All.PerSecond)
+			t.Errorf("error fraction %v of %d attempts, %v ops/s", r.ErrorFraction(), r.Attempts(), r.All.PerSecond)
 		}
 	})
 }
@@ -232,7 +232,7 @@ func TestOptionsAreChecked(t *testing.T) {
 		o := good
 		spoil(&o)
 		if _, err := NewRunner(o); err == nil {
-			t.Errorf("bad %s were taken", name)
+			t.Errorf("invalid %s accepted", name)
 		}
 	}
 }

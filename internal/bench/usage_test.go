@@ -36,20 +36,20 @@ func TestParseMetrics(t *testing.T) {
 		}
 	}
 	if _, err := ParseMetrics(strings.NewReader("process_cpu_seconds_total twelve\n")); err == nil {
-		t.Error("a page that is none was read")
+		t.Error("an invalid metrics page was accepted")
 	}
 }
 
 func TestSelfMetrics(t *testing.T) {
 	before := SelfMetrics()
 	if _, ok := before[metricCPU]; !ok {
-		t.Skip("this system does not tell")
+		t.Skip("this system does not report process CPU time")
 	}
 	if seconds, ok := SelfMetrics().CPUSince(before); !ok || seconds < 0 || seconds > 60 {
 		t.Errorf("%v CPU-seconds, %v", seconds, ok)
 	}
 	if _, ok := SelfMetrics().CPUSince(Metrics{}); ok {
-		t.Error("a difference to nothing")
+		t.Error("CPUSince succeeded without an earlier sample")
 	}
 }
 
@@ -100,7 +100,7 @@ func TestNodesOfOneProcessCountOnce(t *testing.T) {
 		t.Fatalf("%+v", u)
 	}
 	if c := u.CostPerOp(1); u.Processes[0].Fsyncs != 3*12 || *c.Fsyncs != 3*12 || *c.Allocated != 900-503 {
-		t.Errorf("what three nodes did: %+v, %+v", u.Processes[0], c)
+		t.Errorf("totals of three nodes: %+v, %+v", u.Processes[0], c)
 	}
 	if !slices.Equal(u.Processes[0].Nodes, []string{"n1", "n2", "n3"}) || len(u.Notes) != 1 ||
 		!strings.Contains(u.Notes[0], "3 nodes") {
@@ -130,7 +130,7 @@ func TestIncompleteUsage(t *testing.T) {
 		}
 	}
 	if u := NewUsage(nil, nil); u.Complete || len(u.Processes) != 0 {
-		t.Errorf("%+v of no node", u)
+		t.Errorf("usage without nodes = %+v", u)
 	}
 }
 
@@ -169,7 +169,7 @@ func TestCost(t *testing.T) {
 		t.Errorf("%+v", c)
 	}
 	if c.Flushed != nil || c.Compacted != nil {
-		t.Error("a figure of nodes that don't have it")
+		t.Error("a cost was reported for a metric that some nodes lack")
 	}
 	if c := u.CostPerOp(0); c != (Cost{}) {
 		t.Errorf("without operations: %+v", c)

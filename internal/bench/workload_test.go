@@ -42,7 +42,7 @@ func TestWorkloads(t *testing.T) {
 		}
 	}
 	if _, err := ParseWorkload("z"); err == nil {
-		t.Error("workload z was taken")
+		t.Error("workload z was accepted")
 	}
 	if w, err := ParseWorkload("A"); err != nil || w.Name != "a" {
 		t.Errorf("workload A: %v, %v", w, err)
@@ -72,10 +72,10 @@ func TestSeedDeterminesOperations(t *testing.T) {
 		}
 		first, again, other := draw(1), draw(1), draw(2)
 		if first != again {
-			t.Errorf("workload %s: one seed, two series", w.Name)
+			t.Errorf("workload %s: the same seed generated different operations", w.Name)
 		}
 		if first == other {
-			t.Errorf("workload %s: two seeds, one series", w.Name)
+			t.Errorf("workload %s: different seeds generated the same operations", w.Name)
 		}
 	}
 }
@@ -87,7 +87,7 @@ func TestValues(t *testing.T) {
 		t.Errorf("%d bytes, or not the same ones for one seed", len(got))
 	}
 	if bytes.Equal(v.InitialValue(5), v.InitialValue(6)) {
-		t.Error("two items have one value")
+		t.Error("two items have the same value")
 	}
 	if got := NewValueGenerator(0, 1).InitialValue(5); len(got) != 0 {
 		t.Errorf("%d bytes, want none", len(got))

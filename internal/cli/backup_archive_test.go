@@ -58,14 +58,14 @@ func filledArchive(t *testing.T) (dir, key string, at time.Time) {
 	for _, k := range []string{"a", "b", "c"} {
 		environ.must(t, "set", k, k)
 	}
-	cluster.EventuallyWithin(2*time.Minute, "there is a copy of all data", func() bool {
+	cluster.EventuallyWithin(2*time.Minute, "every node has uploaded a full backup", func() bool {
 		bases, err := filepath.Glob(filepath.Join(dir, "*", "base", "*", "*", "*"))
 		return err == nil && len(bases) >= 3
 	})
 	at = time.Now().Truncate(time.Second).Add(2 * time.Second) // the full backup ends before this time
 	cluster.EventuallyWithin(time.Minute, "that second begins", func() bool { return time.Now().After(at) })
 	environ.must(t, "set", "d", "d")
-	cluster.EventuallyWithin(time.Minute, "all changes are there", func() bool {
+	cluster.EventuallyWithin(time.Minute, "all changes are archived", func() bool {
 		resp, err := cluster.Admin(0).DescribeArchive(t.Context(), &pb.DescribeArchiveRequest{})
 		return err == nil && resp.GetUntilMs() > at.UnixMilli()
 	})
@@ -81,31 +81,31 @@ func TestArchiveCommands(t *testing.T) {
 	dir, key, at := filledArchive(t)
 	out := cli{}.must(t, "backup", "verify", dir, "--key", key, "--data", "100%")
 	if lines := strings.Split(strings.TrimSpace(out), "\n"); len(lines) != 2 || !strings.Contains(lines[1], "Z  20") {
-		t.Errorf("verify says\n%s", out)
+		t.Errorf("verify printed\n%s", out)
 	}
 	out = cli{}.must(t, "backup", "keep", dir, at.Format(time.RFC3339), "--name", "before",
 		"--daily", "30", "--key", key)
 	if !strings.Contains(out, at.UTC().Format(time.RFC3339)) || !strings.Contains(out, "30 days") {
-		t.Errorf("keep says\n%s", out)
+		t.Errorf("keep printed\n%s", out)
 	}
 	for _, args := range []string{"", "--apply"} {
 		r := cli{}.run(t, append([]string{"backup", "prune", dir, "--key", key}, strings.Fields(args)...)...)
 		if r.code != cmdenv.ExitOK || r.out != "" || !strings.Contains(r.stderr, "nothing to prune") {
-			t.Errorf("prune says %d\n%s\n%s", r.code, r.out, r.stderr)
+			t.Errorf("prune: exit %d\n%s\n%s", r.code, r.out, r.stderr)
 		}
 	}
 	place, credentials := fakeS3(t)
 	out = cli{}.must(t, "backup", "copy", dir, place, "--key", key, "--to-credentials", credentials)
 	if again := (cli{}).must(t, "backup", "copy", dir, place, "--key", key, "--to-credentials", credentials); !strings.Contains(again, "  0  ") || strings.Contains(out, "  0  ") {
-		t.Errorf("copy says\n%s\nand then\n%s", out, again)
+		t.Errorf("copy printed\n%s\nand then\n%s", out, again)
 	}
 	if was, is := restorable(t, dir, "--key", key), restorable(t, place, "--key", key, "--credentials", credentials); was != is {
-		t.Errorf("%s can be restored, and from the copy %s", was, is)
+		t.Errorf("restorable range: source %s, copy %s", was, is)
 	}
 	removeSecondLogObject(t, dir)
 	if r := (cli{}).run(t, "backup", "verify", dir, "--key", key); r.code != cmdenv.ExitCheckFailed ||
 		!strings.Contains(r.out, "log segment 2 is missing") {
-		t.Errorf("without an object verify says %d\n%s\n%s", r.code, r.out, r.stderr)
+		t.Errorf("verify with a missing object: exit %d\n%s\n%s", r.code, r.out, r.stderr)
 	}
 }
 

@@ -53,7 +53,7 @@ func TestBackupInit(t *testing.T) {
 		t.Errorf("with a new key: exit %d: %s", r.code, r.stderr)
 	}
 	if _, err := os.Stat("other"); !os.IsNotExist(err) {
-		t.Errorf("a key that opens nothing is left: %v", err)
+		t.Errorf("an unused key file was left behind: %v", err)
 	}
 	cli{}.must(t, "backup", "init", "second", "--key", "other")
 	if r := (cli{}).run(t, "backup", "init", place, "--key", "other"); r.code != cmdenv.ExitPrecondition ||
@@ -89,7 +89,7 @@ func TestBackupInitRefuses(t *testing.T) {
 		}
 	}
 	if readFile(t, "notes") != "buy milk\n" {
-		t.Error("a file that is no key was written over")
+		t.Error("a file that is not a key was overwritten")
 	}
 }
 
@@ -135,7 +135,7 @@ func TestRestoreInterrupted(t *testing.T) {
 			t.Errorf("before it is done: exit %d: %s%s", r.code, r.out, r.stderr)
 		}
 		if r := c.run(t, "bucket", "list"); !strings.Contains(r.stderr, "before is being restored") {
-			t.Errorf("the list does not say so: %s%s", r.out, r.stderr)
+			t.Errorf("bucket list does not mention the restore: %s%s", r.out, r.stderr)
 		}
 		time.Sleep(time.Minute)
 		if got := c.must(t, "get", "tea", "-b", "before"); got != "green" {

@@ -46,7 +46,7 @@ func TestBench(t *testing.T) {
 			checkBench(t, r, w)
 		})
 	}
-	t.Run("stored before", func(t *testing.T) {
+	t.Run("skip load", func(t *testing.T) {
 		r := cli{}.runBench(t, "--addr", addr, "--workload", "c", "--bucket", "bench-a", "--items", "100",
 			"--skip-load", "--duration", "200ms", "--rate", "200", "--even", "--clients", "50")
 		// Operations are due at 5, 10, ... 195 ms.
@@ -60,7 +60,7 @@ func TestBench(t *testing.T) {
 func checkBench(t *testing.T, r benchReport, w bench.Workload) {
 	t.Helper()
 	if r.Result.All.Done == 0 {
-		t.Fatalf("nothing done: %v", r.Result.All.Errors)
+		t.Fatalf("no operation succeeded: %v", r.Result.All.Errors)
 	}
 	kinds := 0
 	for k, share := range w.Mix {

@@ -88,7 +88,7 @@ func TestBundle(t *testing.T) {
 			break
 		}
 		if time.Since(began) > time.Minute {
-			t.Fatalf("the log does not speak of the damaged record: %s", fileBySuffix(files, "log.txt"))
+			t.Fatalf("the log does not mention the damaged record: %s", fileBySuffix(files, "log.txt"))
 		}
 	}
 	for name, has := range map[string]string{
@@ -132,10 +132,10 @@ func TestBundle(t *testing.T) {
 	}
 	if r := admin.run(t, "debug", "bundle", path); r.code != cmdenv.ExitUsage ||
 		!strings.Contains(r.stderr, "does not exist yet") {
-		t.Errorf("over a file that is there: exit %d: %s", r.code, r.stderr)
+		t.Errorf("with an existing output file: exit %d: %s", r.code, r.stderr)
 	}
 	if after, err := os.ReadFile(path); err != nil || !bytes.Equal(before, after) {
-		t.Errorf("the file that was there has changed: %v", err)
+		t.Errorf("the existing file was modified: %v", err)
 	}
 }
 
@@ -192,7 +192,7 @@ func TestAnonymousBundle(t *testing.T) {
 	names := []string{"frankfurt", "paris", "acme", "127.0.0.1", "10.0.0.", dir[1:], c.Name(0), c.Name(1), c.Name(2)}
 	for file, text := range files {
 		if strings.HasSuffix(file, ".json") && !json.Valid([]byte(text)) {
-			t.Errorf("%s is no JSON any more: %s", file, text)
+			t.Errorf("%s is no longer valid JSON: %s", file, text)
 		}
 		for _, name := range names {
 			if found := regexp.MustCompile(`.{0,80}\b` + regexp.QuoteMeta(name) + `.{0,40}`).FindString(text); found != "" {

@@ -56,7 +56,7 @@ func TestClusterScale(t *testing.T) {
 	first.ctx = ctx
 	ended := make(chan runResult, 1)
 	go func() { ended <- first.run(t, "cluster", "scale", "s=5") }()
-	cluster.Eventually("the move has begun", func() bool {
+	cluster.Eventually("the rebalance has started", func() bool {
 		return strings.Contains(c.must(t, "cluster", "history"), "begun")
 	})
 	interrupt()
@@ -70,7 +70,7 @@ func TestClusterScale(t *testing.T) {
 	c.must(t, "cluster", "weight", "s-1", "2")
 	if r := c.run(t, "cluster", "scale", "s=4"); r.code != cmdenv.ExitPrecondition ||
 		!strings.Contains(r.stderr, "the weight of s-1 changes to 2") {
-		t.Errorf("beside a staged change: exit %d: %s", r.code, r.stderr)
+		t.Errorf("with a staged change: exit %d: %s", r.code, r.stderr)
 	}
 	c.must(t, "cluster", "unstage")
 	if r := c.run(t, "cluster", "scale", "s=3", "-o", "raw"); r.code != cmdenv.ExitOK || r.out != "s-0\ns-1\ns-2\n" {

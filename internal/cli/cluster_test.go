@@ -74,7 +74,7 @@ func TestCluster(t *testing.T) {
 	c.must(t, "cluster", "unstage", "n1")
 	c.must(t, "cluster", "apply", plan)
 	if r := ring(); r.Epoch != 2 || r.Moving || len(r.Members) != 5 || len(r.Staged) != 0 {
-		t.Errorf("after the move: %+v", r)
+		t.Errorf("after the rebalance: %+v", r)
 	}
 	// Two nodes are unreachable, so that a rebalance to them cannot finish.
 	cluster.Crash(3)
@@ -83,11 +83,11 @@ func TestCluster(t *testing.T) {
 	c.must(t, "cluster", "weight", "n4", "3")
 	c.must(t, "cluster", "weight", "n5", "3")
 	id := strings.TrimSpace(c.must(t, "cluster", "apply", "--detach"))
-	cluster.Eventually("the move waits", func() bool { r := ring(); return r.Moving && len(r.Waiting) > 0 })
+	cluster.Eventually("the rebalance is blocked", func() bool { r := ring(); return r.Moving && len(r.Waiting) > 0 })
 	refused(cmdenv.ExitPrecondition, "a rebalance is in progress", "cluster", "leave", "n1")
 	c.must(t, "task", "cancel", id)
 	if r := c.run(t, "task", "wait", id); r.code != cmdenv.ExitFailed || !strings.Contains(r.out, "cancelled") {
-		t.Errorf("the task of an aborted move: exit %d: %s", r.code, r.out)
+		t.Errorf("the task of an aborted rebalance: exit %d: %s", r.code, r.out)
 	}
 	if r := ring(); r.Moving || r.Epoch != 4 || len(r.Staged) != 2 {
 		t.Errorf("after the abort: %+v", r)
@@ -102,7 +102,7 @@ func TestCluster(t *testing.T) {
 	select {
 	case <-cluster.Node(0).Done():
 	case <-time.After(time.Minute):
-		t.Error("n1 did not stop by itself")
+		t.Error("n1 did not stop after leaving the cluster")
 	}
 	names := strings.Fields(c.must(t, "cluster", "status", "-o", "raw"))
 	if !slices.Equal(names, []string{"n2", "n3", "n4"}) {

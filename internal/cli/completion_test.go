@@ -107,7 +107,7 @@ func TestCompletionWithoutACluster(t *testing.T) {
 			t.Errorf("%q, %s", got, directive)
 		}
 		if took := time.Since(start); took > proctest.WaitTimeout {
-			t.Errorf("it took %v", took)
+			t.Errorf("completion took %v", took)
 		}
 	}
 }
@@ -142,7 +142,7 @@ func TestCompletionInBash(t *testing.T) {
 	long.Test(t)
 	bash, err := exec.LookPath("bash")
 	if err != nil {
-		t.Skip("no bash to ask")
+		t.Skip("bash is not installed")
 	}
 	binary, err := proctest.Binary()
 	if err != nil {

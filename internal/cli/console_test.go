@@ -108,7 +108,7 @@ func TestConsoleEnforcesPermissions(t *testing.T) {
 		b := newBrowser(t, certs)
 		reply, err := b.Get(base + "/nodes")
 		if _, path, page := readResponse(t, reply, err); path != "/login" || strings.Contains(page, "n1") {
-			t.Errorf("a stranger gets %s: %s", path, page)
+			t.Errorf("an unauthenticated request gets %s: %s", path, page)
 		}
 		reply, err = b.PostForm(base+"/login", url.Values{"user": {user}, "password": {"wrong horse battery"}})
 		if code, _, page := readResponse(t, reply, err); code != http.StatusForbidden ||

@@ -71,7 +71,7 @@ func TestDev(t *testing.T) {
 		t.Errorf("%q", got)
 	}
 	if said := d.stop(); said != "" {
-		t.Errorf("said %q", said)
+		t.Errorf("stderr = %q", said)
 	}
 }
 
@@ -88,7 +88,7 @@ func TestDevWithArchive(t *testing.T) {
 			t.Error(got)
 		}
 		if said := d.stop(); said != "" {
-			t.Errorf("said %q", said)
+			t.Errorf("stderr = %q", said)
 		}
 	}
 }
@@ -107,14 +107,14 @@ func TestDevContinuesAfterNodeLeaves(t *testing.T) {
 			break
 		}
 		if time.Now().After(deadline) {
-			t.Fatal("n1 is still there")
+			t.Fatal("the directory of n1 was not removed")
 		}
 	}
 	if got := c.must(t, "get", "greeting"); got != "hello" {
 		t.Errorf("%q", got)
 	}
 	if said := d.stop(); !strings.Contains(said, "Node n1 has left the cluster") {
-		t.Errorf("said %q", said)
+		t.Errorf("stderr = %q", said)
 	}
 	d = startDev(t, "--dir", dir)
 	c = cli{environ: []string{"STARLING_ADDR=" + d.addr}}

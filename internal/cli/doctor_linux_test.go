@@ -97,7 +97,7 @@ func TestDoctorCoversDocumentedProblems(t *testing.T) {
 			provoked = provoked || strings.Contains(row[1], part)
 		}
 		if !provoked {
-			t.Errorf("nothing provokes %s", row[1])
+			t.Errorf("no test case provokes %s", row[1])
 		}
 	}
 	var paragraphs []string
@@ -119,7 +119,7 @@ func TestDoctorFindsStartupProblems(t *testing.T) {
 			got := trouble.provoke(t)
 			if !strings.HasPrefix(got, "fail ") || !strings.Contains(got, says) ||
 				!strings.Contains(got, trouble.helps) {
-				t.Errorf("the doctor does not say %q and %q:\n%s", says, trouble.helps, got)
+				t.Errorf("the doctor's output does not contain both %q and %q:\n%s", says, trouble.helps, got)
 			}
 		})
 	}
@@ -186,7 +186,7 @@ func TestDoctorDoesNotModifyNode(t *testing.T) {
 	if got := (cli{
 		environ: []string{"STARLING_ADDR=" + addrs.Client},
 	}).must(t, "get", "greeting", "--timeout", "1m"); got != "hello" {
-		t.Errorf("after the examination: %q", got)
+		t.Errorf("after doctor node: %q", got)
 	}
 }
 
@@ -325,7 +325,7 @@ func examineInSubprocess(t *testing.T, how *syscall.SysProcAttr, args ...string)
 		t.Skip("this needs root")
 	}
 	if exit, ok := errors.AsType[*exec.ExitError](err); !ok || exit.ExitCode() != cmdenv.ExitCheckFailed {
-		t.Errorf("the doctor ends with %v", err)
+		t.Errorf("the doctor exited with %v", err)
 	}
 	return string(out)
 }
@@ -443,7 +443,7 @@ func metadataLost(t *testing.T) string {
 func expectDiagnosis(t *testing.T, addrs node.Addrs, says, helps string) {
 	t.Helper()
 	if got := examineCluster(t, addrs, says); !strings.Contains(got, says) || !strings.Contains(got, helps) {
-		t.Errorf("the doctor does not say %q and %q:\n%s", says, helps, got)
+		t.Errorf("the doctor's output does not contain both %q and %q:\n%s", says, helps, got)
 	}
 }
 

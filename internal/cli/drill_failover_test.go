@@ -54,7 +54,7 @@ func TestDrillFailover(t *testing.T) {
 					t.Errorf("measured %+v", f)
 				}
 				if took := time.Since(began); took < 22*time.Second || took > time.Minute {
-					t.Errorf("it took %v", took)
+					t.Errorf("the drill took %v", took)
 				}
 				if list := c.must(t, "drill", "list"); !strings.Contains(list, how+" n3") {
 					t.Errorf("the archive has\n%s", list)

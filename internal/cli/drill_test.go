@@ -80,7 +80,7 @@ func wantClean(t *testing.T, c cli) {
 	t.Helper()
 	wantBuckets(t, c, "carts", "default")
 	if items := c.must(t, "scan", "carts"); strings.Contains(items, "starling-drill") {
-		t.Errorf("marked items are left: %s", items)
+		t.Errorf("marker items are left: %s", items)
 	}
 }
 
@@ -95,7 +95,7 @@ func TestDrillRestore(t *testing.T) {
 		}
 		if took := time.Since(began).Milliseconds(); r.LossMs < 100 || r.TookMs < 500 ||
 			r.LossMs+r.TookMs > took || r.ClusterTookMs != r.TookMs {
-			t.Errorf("it took %d ms: %+v", took, r)
+			t.Errorf("the drill took %d ms: %+v", took, r)
 		}
 		// The bucket has 9 items plus the drill's marker item.
 		if r.Compared != 10 || r.Changed != 0 || r.Different != 0 || r.Items != 10 || r.Bytes < 8000 ||
@@ -124,7 +124,7 @@ func TestDrillRestore(t *testing.T) {
 		}
 		if last := c.must(t, "drill", "list", "--limit", "1"); strings.Count(last, "restore carts") != 1 ||
 			!strings.Contains(last, "exceeds the RPO of 1ms") {
-			t.Errorf("the last one is\n%s", last)
+			t.Errorf("drill list --limit 1 printed\n%s", last)
 		}
 		if r := c.run(t, "drill", "restore", "cart"); r.code != cmdenv.ExitNotFound {
 			t.Errorf("no such bucket: exit %d: %s", r.code, r.stderr)
@@ -201,7 +201,7 @@ func TestRecoveryObjectives(t *testing.T) {
 		c.must(t, "bucket", "alter", "carts", "--rto", "1h")
 		if list := c.must(t, "bucket", "list"); !regexp.MustCompile(`carts .* none +1h\n`).MatchString(list) ||
 			!regexp.MustCompile(`wanted .* 5s +15m\n`).MatchString(list) {
-			t.Errorf("the list does not show them:\n%s", list)
+			t.Errorf("bucket list does not show the recovery objectives:\n%s", list)
 		}
 		time.Sleep(10 * time.Second)
 		if status := c.run(t, "backup", "status").out; !regexp.MustCompile(`wanted +5s +0s +15m +- +no drill yet\n`).MatchString(status) {
@@ -209,12 +209,12 @@ func TestRecoveryObjectives(t *testing.T) {
 		}
 		d := parseDrillReport(t, c.run(t, "drill", "restore", "carts", "-o", "json"))
 		if d.Restore.RpoMs != 0 || d.Restore.RtoMs != 3_600_000 {
-			t.Errorf("the drill wants %+v", d.Restore)
+			t.Errorf("the drill used the wrong recovery objectives: %+v", d.Restore)
 		}
 		time.Sleep(time.Minute)
 		met := regexp.MustCompile(`(?s)drill    passed at .* of carts restored in .*carts +none +\S+ +1h +at most \S+ +met\nwanted +5s .* met\n`)
 		if status := c.must(t, "backup", "status"); !met.MatchString(status) {
-			t.Errorf("after it:\n%s", status)
+			t.Errorf("after a drill:\n%s", status)
 		}
 		c.must(t, "bucket", "alter", "wanted", "--rpo", "none", "--rto", "1ms")
 		time.Sleep(10 * time.Second) // for the change to reach all nodes
@@ -225,7 +225,7 @@ func TestRecoveryObjectives(t *testing.T) {
 		c.must(t, "bucket", "alter", "wanted", "--rto", "none")
 		time.Sleep(10 * time.Second)
 		if status := c.must(t, "backup", "status"); strings.Contains(status, "wanted") {
-			t.Errorf("it has no wishes any more:\n%s", status)
+			t.Errorf("status still lists a bucket without recovery objectives:\n%s", status)
 		}
 		for _, wrong := range []string{"0s", "-5s", "5"} {
 			if r := c.run(t, "bucket", "alter", "carts", "--rpo", wrong); r.code != cmdenv.ExitUsage {

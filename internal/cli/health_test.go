@@ -45,16 +45,16 @@ func TestHealth(t *testing.T) {
 	n, _ = startNode(t, settings)
 	addr, client := n.HTTP, n.Client
 	if r = (cli{}).run(t, "health", "--http-addr", addr, "--wait", "1m"); r.code != cmdenv.ExitOK {
-		t.Fatalf("a node that is alone: exit %d: %s", r.code, r.stderr)
+		t.Fatalf("a single-node cluster: exit %d: %s", r.code, r.stderr)
 	}
 	if r.out != "ready\n" || r.stderr != "" {
-		t.Errorf("said %q and %q", r.out, r.stderr)
+		t.Errorf("stdout = %q, stderr = %q", r.out, r.stderr)
 	}
 	if r := (cli{}).run(t, "health", "--addr", client); r.code != cmdenv.ExitOK || r.out != "ready\n" {
 		t.Errorf("by its client port: exit %d, %q %s", r.code, r.out, r.stderr)
 	}
 	if r := (cli{}).run(t, "health", "--addr", client+","+unusedAddr(t), "--wait", "10ms"); r.code != cmdenv.ExitConnect {
-		t.Errorf("another that is not there: exit %d: %s", r.code, r.stderr)
+		t.Errorf("with a second, unreachable address: exit %d: %s", r.code, r.stderr)
 	}
 	checkHealthTargets(t, client, addr)
 	var out struct {

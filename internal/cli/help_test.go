@@ -138,7 +138,7 @@ func TestExamples(t *testing.T) {
 		"starling frobnicate", "starling get", "starling get k --frobnicate", "starling get k --timeout soon",
 	} {
 		if checkCommandLine(strings.Fields(line)) == nil {
-			t.Errorf("%s can be typed", line)
+			t.Errorf("the invalid command %s was accepted", line)
 		}
 	}
 }
@@ -251,7 +251,7 @@ func TestMan(t *testing.T) {
 	}
 	for _, entry := range entries {
 		if !slices.Contains(pages, entry.Name()) {
-			t.Errorf("a page for no command: %s", entry.Name())
+			t.Errorf("a man page has no matching command: %s", entry.Name())
 		}
 	}
 	if groff, err := exec.LookPath("groff"); err == nil {

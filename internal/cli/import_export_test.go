@@ -54,7 +54,7 @@ func TestImportAndExport(t *testing.T) {
 		slices.Sort(want)
 		slices.Sort(got)
 		if !slices.Equal(got, want) {
-			t.Fatalf("%d lines come back, of %d", len(got), len(want))
+			t.Fatalf("the export (%d lines) differs from the input (%d lines)", len(got), len(want))
 		}
 		// A range query returns the items within its bounds, in sort key order.
 		out := c.must(t, "query", "unicode", "Greek and Coptic", "--from", "U+0391", "--to", "U+03A9", "-o", "raw")
@@ -142,7 +142,7 @@ func TestImportIntoLinearizableBucket(t *testing.T) {
 		cluster.Intercept(nil)
 		if a, b := c.must(t, "get", "a", "-b", "line"), c.must(t, "get", "b", "-b", "line"); a != "second" ||
 			b != "alone" {
-			t.Errorf("there are %q and %q", a, b)
+			t.Errorf("imported values = %q and %q", a, b)
 		}
 	})
 }
@@ -190,7 +190,7 @@ func TestImportReportsLines(t *testing.T) {
 			t.Errorf("%q", got)
 		}
 		if _, err := os.Stat(path + importStateSuffix); !os.IsNotExist(err) {
-			t.Errorf("no line is left that another run could store, but there is a state file: %v", err)
+			t.Errorf("the state file remains although there is nothing to resume: %v", err)
 		}
 		if r := c.run(t, "import", "other", path, "--partition-key", "k", "--no-create"); r.code != cmdenv.ExitNotFound {
 			t.Errorf("exit %d: %s", r.code, r.stderr)
@@ -250,7 +250,7 @@ func TestImportResumes(t *testing.T) {
 			t.Fatalf("items by their number of versions: %v", got)
 		}
 		if _, err := os.Stat(path + importStateSuffix); !os.IsNotExist(err) {
-			t.Errorf("the state file stays: %v", err)
+			t.Errorf("the state file was not removed: %v", err)
 		}
 	})
 }
@@ -416,7 +416,7 @@ func TestExportResumes(t *testing.T) {
 			t.Fatalf("%d bytes, want %d", len(got), len(whole))
 		}
 		if _, err := os.Stat(path + exportStateSuffix); !os.IsNotExist(err) {
-			t.Errorf("the state file stays: %v", err)
+			t.Errorf("the state file was not removed: %v", err)
 		}
 		// Without a state file, the export starts over and does not overwrite the file.
 		if r := c.run(t, append(args, "--resume")...); r.code != cmdenv.ExitFailed {

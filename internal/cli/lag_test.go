@@ -48,7 +48,7 @@ func TestLagInJSON(t *testing.T) {
 			t.Errorf("%d partitions: %s", len(got.Lags), got.Lags)
 		}
 		if out := c.must(t, "status", "-o", "json"); strings.Contains(out, "partition_lags") {
-			t.Errorf("partitions that nobody asked for: %s", out)
+			t.Errorf("partition lags were printed without --partitions: %s", out)
 		}
 	})
 }

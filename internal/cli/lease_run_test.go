@@ -86,7 +86,7 @@ func (l *leaseProcess) readFirstLine(t *testing.T) string {
 	t.Cleanup(func() { _ = l.out.Close() }) // opened read-only
 	line, err := bufio.NewReader(l.out).ReadString('\n')
 	if err != nil {
-		t.Fatalf("the command has not begun: %v, %v", err, l.Wait())
+		t.Fatalf("the command did not start: %v, %v", err, l.Wait())
 	}
 	return strings.TrimSpace(line)
 }
@@ -108,7 +108,7 @@ func TestLeaseRun(t *testing.T) {
 	l := runLeased(t, cluster, `echo $STARLING_LEASE_TOKEN; sleep 1000 & read line; exit 3`, "job")
 	token := l.readFirstLine(t)
 	if err := l.Wait(); l.ProcessState.ExitCode() != 3 {
-		t.Errorf("the command ends with 3, and the lease with %v: %s", err, &l.stderrText)
+		t.Errorf("lease run exited with %v, want the command's exit code 3: %s", err, &l.stderrText)
 	}
 	l.waitForCommand(t)
 	if i, err := lease.Get(t.Context(), c, "job"); err != nil || i != nil {
@@ -122,7 +122,7 @@ func TestLeaseRun(t *testing.T) {
 	other := runLeased(t, cluster, "true", "job")
 	if err := other.Wait(); other.ProcessState.ExitCode() != cmdenv.ExitPrecondition ||
 		!strings.Contains(other.stderrText.String(), "is held by") {
-		t.Errorf("while another one has the lease: %v: %s", err, &other.stderrText)
+		t.Errorf("while another client holds the lease: %v: %s", err, &other.stderrText)
 	}
 	if err := l.Process.Signal(syscall.SIGUSR1); err != nil {
 		t.Fatal(err)
@@ -175,7 +175,7 @@ func TestLeaseRunEndsItsCommand(t *testing.T) {
 					t.Fatal(err)
 				}
 				if l.isRunning(t) {
-					t.Error("the lease has passed on, and the command runs")
+					t.Error("the lease has a new holder, but the command is still running")
 				}
 				if err := held.Release(); err != nil {
 					t.Error(err)
@@ -211,6 +211,6 @@ func TestLeaseRunWithoutCluster(t *testing.T) {
 		}
 	}
 	if !strings.Contains(polite.stderrText.String(), "asked") {
-		t.Errorf("the command was not asked to end: %s", &polite.stderrText)
+		t.Errorf("the command did not receive SIGTERM: %s", &polite.stderrText)
 	}
 }

@@ -62,7 +62,7 @@ func TestLeaseCommands(t *testing.T) {
 		}
 		if shown.Name != "job" || shown.Token != token || shown.Label != "ann" || shown.TTL != 10_000 ||
 			shown.Holder == "" || shown.Since >= shown.Expires {
-			t.Errorf("it shows %+v", shown)
+			t.Errorf("lease show printed %+v", shown)
 		}
 		if err := json.Unmarshal([]byte(c.must(t, "lease", "show", "-o", "json")), &list); err != nil ||
 			len(list.Leases) != 1 {

@@ -85,7 +85,7 @@ func TestRepair(t *testing.T) {
 		mended += int(p.Mended)
 	}
 	if mended != 2 {
-		t.Errorf("%d copies were mended: %s", mended, out)
+		t.Errorf("%d replicas were repaired, want 2: %s", mended, out)
 	}
 	c.must(t, "verify")
 	if out := c.must(t, "repair", "--partition", "0"); !strings.Contains(out, "REPAIRED") {

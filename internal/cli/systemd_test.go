@@ -56,7 +56,7 @@ func TestSystemdNotifications(t *testing.T) {
 			select {
 			case said = <-heard:
 			case r := <-ended:
-				t.Fatalf("the server ended, and did not say %q: %+v", c.want, r)
+				t.Fatalf("the server exited without sending %q: %+v", c.want, r)
 			}
 		}
 		stop()

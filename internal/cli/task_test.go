@@ -131,7 +131,7 @@ func cancelRepair(t *testing.T, cluster *testcluster.Cluster, c cli) {
 		t.Errorf("interrupted: exit %d: %s", r.code, r.stderr)
 	}
 	if running() != id {
-		t.Error("the task did not go on")
+		t.Error("the task stopped when the command was interrupted")
 	}
 	c.must(t, "task", "cancel", id)
 	if r := c.run(t, "task", "wait", id); r.code != cmdenv.ExitFailed ||

@@ -63,7 +63,7 @@ func startTour(t testing.TB, args ...string) *tourRun {
 	t.Cleanup(func() {
 		g.Kill()
 		if t.Failed() {
-			t.Logf("the tour said:\n%s", g.ReadLog())
+			t.Logf("tour output:\n%s", g.ReadLog())
 		}
 	})
 	return g
@@ -83,7 +83,7 @@ func (g *tourRun) awaitOutput(pattern string) []string {
 			break
 		}
 	}
-	g.t.Fatalf("the tour did not say %q", pattern)
+	g.t.Fatalf("the tour did not print %q", pattern)
 	return nil
 }
 
@@ -148,10 +148,10 @@ func TestTour(t *testing.T) {
 	g := startTour(t)
 	g.wait(cmdenv.ExitOK)
 	if n := strings.Count(g.ReadLog(), "\nverified: "); n != 9 {
-		t.Errorf("%d claims", n)
+		t.Errorf("%d verified steps, want 9", n)
 	}
 	if strings.Contains(g.ReadLog(), "\x1b") {
-		t.Error("colours, where there is no terminal")
+		t.Error("the output is colored although it is not a terminal")
 	}
 	g.awaitOutput(`All 9 steps passed`)
 	g.checkCleanedUp(g.processes(), g.temp)

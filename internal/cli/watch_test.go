@@ -57,7 +57,7 @@ func TestWatch(t *testing.T) {
 		}
 		_, from, told := strings.Cut(strings.TrimSpace(r.stderr), "--from ")
 		if at, err := time.Parse(time.RFC3339, from); !told || err != nil || time.Since(at) > time.Minute {
-			t.Errorf("where to go on: %s", r.stderr)
+			t.Errorf("no valid resume time in stderr: %s", r.stderr)
 		}
 
 		r = watchFor(t, c, 10*time.Second, func() {

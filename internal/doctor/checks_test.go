@@ -36,7 +36,7 @@ func healthyState() clusterState {
 func TestDiagnose(t *testing.T) {
 	for _, f := range diagnose(healthyState()) {
 		if f.State != StateOK || f.Help != "" {
-			t.Errorf("nothing is wrong, and the doctor says %+v", f)
+			t.Errorf("unexpected finding for a healthy cluster: %+v", f)
 		}
 	}
 	for _, test := range []struct {
@@ -173,7 +173,7 @@ func TestDiagnose(t *testing.T) {
 		for word := range strings.FieldsSeq(test.says) {
 			_, after, found := strings.Cut(rest, word)
 			if !found {
-				t.Errorf("%+v does not say %q, at %q", f, test.says, word)
+				t.Errorf("%+v does not match %q: missing word %q", f, test.says, word)
 				break
 			}
 			rest = after

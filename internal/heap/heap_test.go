@@ -60,13 +60,13 @@ func TestTune(t *testing.T) {
 			break
 		}
 		if time.Now().After(deadline) {
-			t.Fatalf("the heap may grow to %d bytes", goal[0].Value.Uint64())
+			t.Fatalf("heap goal = %d bytes, want about 64 MiB", goal[0].Value.Uint64())
 		}
 	}
 	cancel()
 	<-over
 	if p := debug.SetGCPercent(100); p != 100 {
-		t.Errorf("left at %d", p)
+		t.Errorf("GC percent after Tune = %d, want 100", p)
 	}
 }
 

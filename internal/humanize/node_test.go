@@ -41,7 +41,7 @@ func TestWorstFirst(t *testing.T) {
 	}
 	for i := range nodes {
 		if nodes[i].Name != before[i].Name {
-			t.Fatal("the caller's list is sorted")
+			t.Fatal("LeastHealthyFirst reordered its input")
 		}
 	}
 }

@@ -73,12 +73,12 @@ func TestClonedNodeIsNotMistakenForOriginal(t *testing.T) {
 		for range 120 {
 			time.Sleep(time.Second)
 			if !allSeeCurrentAddrs(peers) {
-				t.Fatal("the copy has taken a node's place, or unsettled it")
+				t.Fatal("the clone changed the address or liveness of the original")
 			}
 		}
 		for _, p := range peers[:4] {
 			if p.Stats().AddressConflicts == 0 {
-				t.Errorf("%s has not counted the copy", p.ip)
+				t.Errorf("%s did not count the address conflict", p.ip)
 			}
 		}
 	})

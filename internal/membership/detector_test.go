@@ -47,9 +47,9 @@ func want(t *testing.T, d *Detector, id ring.NodeID, state State, when string) {
 func TestUnknownNodesAreDeadAndSelfIsAlive(t *testing.T) {
 	d, _ := newDetector()
 	want(t, d, nodeID(0), Alive, "self")
-	want(t, d, nodeID(9), Dead, "a stranger")
+	want(t, d, nodeID(9), Dead, "an unknown node")
 	d.Report(nodeID(9), OK, 0)
-	want(t, d, nodeID(9), Dead, "a stranger that answers, whom gossip does not know")
+	want(t, d, nodeID(9), Dead, "a responding node that is unknown to gossip")
 }
 
 func TestRefusedConnectionSuspectsAtOnce(t *testing.T) {
@@ -61,19 +61,19 @@ func TestRefusedConnectionSuspectsAtOnce(t *testing.T) {
 	d.Report(id, Unreachable, 0)
 	want(t, d, id, Suspect, "after a refused connection")
 	d.OnGossipAlive(id)
-	want(t, d, id, Suspect, "gossip's word does not mend our own link")
+	want(t, d, id, Suspect, "gossip must not clear a local suspicion")
 	if len(d.ClaimDueProbes()) != 0 {
-		t.Error("tried again at once")
+		t.Error("a probe was due without a backoff")
 	}
 	clock.tick(d, 250*time.Millisecond)
 	if got := d.ClaimDueProbes(); !slices.Equal(got, []ring.NodeID{id}) {
-		t.Fatalf("trials after the backoff: %v", got)
+		t.Fatalf("probes after the backoff: %v", got)
 	}
 	if len(d.ClaimDueProbes()) != 0 {
-		t.Error("two trials at a time")
+		t.Error("two concurrent probes of one node")
 	}
 	d.Report(id, OK, time.Millisecond)
-	want(t, d, id, Alive, "after a good trial")
+	want(t, d, id, Alive, "after a successful probe")
 	if len(seen) != 3 || !seen[0].BecameAlive() || seen[1].BecameAlive() || !seen[2].BecameAlive() {
 		t.Errorf("changes: %+v", seen)
 	}
@@ -103,7 +103,7 @@ func TestProbesBackOff(t *testing.T) {
 			clock.tick(d, 10*time.Millisecond)
 		}
 		if pause := clock.now().Sub(last); pause < base*3/4 || pause > base*5/4+10*time.Millisecond {
-			t.Errorf("trial %d after %s, want about %s", i, pause, base)
+			t.Errorf("probe %d after %s, want about %s", i, pause, base)
 		}
 		last = clock.now()
 		d.Report(id, Unreachable, 0)
@@ -126,7 +126,7 @@ func TestGossipStateTakesPrecedence(t *testing.T) {
 	d.OnGossipAlive(id)
 	want(t, d, id, Alive, "a restart clears the suspicion")
 	d.OnGossipLeft(id)
-	want(t, d, id, Left, "after a goodbye")
+	want(t, d, id, Left, "after a graceful leave")
 }
 
 func TestLocalPauseSuspendsFailureDetection(t *testing.T) {
@@ -152,7 +152,7 @@ func TestLocalPauseSuspendsFailureDetection(t *testing.T) {
 	want(t, d, heard, Alive, "heard of in the grace period")
 	want(t, d, silent, Dead, "not heard of in the grace period")
 	d.OnGossipDead(heard)
-	want(t, d, heard, Dead, "a verdict after the grace period")
+	want(t, d, heard, Dead, "declared dead after the grace period")
 }
 
 func TestProbeDuringGraceIsRetried(t *testing.T) {
@@ -163,12 +163,12 @@ func TestProbeDuringGraceIsRetried(t *testing.T) {
 	clock.advance(10 * time.Second)
 	d.Tick()
 	if len(d.ClaimDueProbes()) != 1 {
-		t.Fatal("no trial")
+		t.Fatal("no probe is due")
 	}
 	d.Report(id, Timeout, 0)
 	clock.tick(d, time.Second)
 	if len(d.ClaimDueProbes()) != 1 {
-		t.Error("a trial that failed in the grace period was the last")
+		t.Error("a probe that failed in the grace period was not retried")
 	}
 }
 
@@ -289,7 +289,7 @@ func TestLatencies(t *testing.T) {
 	id := nodeID(1)
 	d.OnGossipAlive(id)
 	if d.Latency(id) != 0 || d.LatencyP95(id) != 0 || d.Latency(nodeID(7)) != 0 || d.LatencyP95(nodeID(7)) != 0 {
-		t.Error("latency of nothing")
+		t.Error("nonzero latency without samples")
 	}
 	for i := range 640 {
 		d.Report(id, OK, time.Duration(i%100+1)*time.Millisecond)
@@ -333,13 +333,13 @@ func TestRunProbesSuspects(t *testing.T) {
 		}()
 		d.Report(id, Unreachable, 0)
 		time.Sleep(10 * time.Second)
-		want(t, d, id, Suspect, "while its trials time out")
+		want(t, d, id, Suspect, "while its probes time out")
 		if n := pings.Load(); n < 3 || n > 10 {
-			t.Errorf("%d trials in 10 s", n)
+			t.Errorf("%d probes in 10 s", n)
 		}
 		dead.Store(false)
 		time.Sleep(4 * time.Second)
-		want(t, d, id, Alive, "once a trial succeeds")
+		want(t, d, id, Alive, "once a probe succeeds")
 		if d.NumStalls() != 0 {
 			t.Errorf("%d stalls", d.NumStalls())
 		}
@@ -373,7 +373,7 @@ func TestSlowNodeIsAvoidedThoughItAnswers(t *testing.T) {
 	late()
 	want(t, d, id, Suspect, "after two late answers")
 	if !d.Responsive(id) {
-		t.Error("slow, but not answering")
+		t.Error("a slow node is reported as unresponsive")
 	}
 	var avoided, used time.Duration
 	for range 600 { // a minute of fast probes and slow writes
@@ -403,26 +403,26 @@ func TestHighLatencyNodeRecovers(t *testing.T) {
 	for _, due := range d.ClaimDueProbes() {
 		d.Report(due, OK, 250*time.Millisecond)
 	}
-	want(t, d, id, Alive, "after a trial that took its time")
+	want(t, d, id, Alive, "after a slow probe")
 }
 
 func TestResponsive(t *testing.T) {
 	d, clock := newDetector()
 	id := nodeID(1)
 	if d.Responsive(id) || !d.Responsive(nodeID(0)) {
-		t.Error("a stranger answers, or self does not")
+		t.Error("an unknown node is responsive, or the local node is not")
 	}
 	d.OnGossipAlive(id)
 	if d.Responsive(id) {
-		t.Error("answering before it was asked")
+		t.Error("responsive before the first reply")
 	}
 	d.Report(id, OK, time.Millisecond)
 	if !d.Responsive(id) {
-		t.Error("not answering after an answer")
+		t.Error("unresponsive after a reply")
 	}
 	clock.tick(d, 3*time.Second)
 	if d.Responsive(id) {
-		t.Error("still answering after 3 s of silence")
+		t.Error("still responsive after 3 s of silence")
 	}
 	for _, end := range []func(){
 		func() { d.Report(id, Unreachable, 0) },
@@ -432,7 +432,7 @@ func TestResponsive(t *testing.T) {
 		d.Report(id, OK, time.Millisecond)
 		end()
 		if d.Responsive(id) {
-			t.Error("answering after the end")
+			t.Error("responsive although unreachable or dead")
 		}
 	}
 }

@@ -136,7 +136,7 @@ func TestSilentStreamsAreBounded(t *testing.T) {
 		}
 		open = append(open, c)
 	}
-	eventuallyRealTime(t, "streams beyond the bound were not turned away", func() bool { return m.Stats().ExcessStreams >= 20 })
+	eventuallyRealTime(t, "streams beyond the bound were not rejected", func() bool { return m.Stats().ExcessStreams >= 20 })
 	last := open[len(open)-1]
 	_ = last.SetReadDeadline(time.Now().Add(5 * time.Second))
 	if _, err := last.Read(make([]byte, 1)); err != io.EOF && !strings.Contains(err.Error(), "reset") {

@@ -34,7 +34,7 @@ func TestFiveNodesDiscoverEachOther(t *testing.T) {
 
 		peers[3].ready.Store(true)
 		peers[3].ScheduleMetaUpdate()
-		eventually(t, time.Minute, "news spread", func() bool {
+		eventually(t, time.Minute, "the metadata update spreads", func() bool {
 			for _, p := range peers {
 				if n, _ := p.Node(peers[3].id); p != peers[3] && !n.Meta.GetReady() {
 					return false
@@ -73,7 +73,7 @@ func TestLeaveIsNotDeath(t *testing.T) {
 		if err := peers[4].Leave(t.Context()); err != nil {
 			t.Fatal(err)
 		}
-		eventually(t, time.Minute, "the goodbye is heard", func() bool {
+		eventually(t, time.Minute, "peers see the node leave", func() bool {
 			left := 0
 			for _, p := range peers[:4] {
 				switch n, _ := p.Node(peers[4].id); n.State {
@@ -230,7 +230,7 @@ func TestFeatureLevelOmittedIfMetaTooLong(t *testing.T) {
 	}
 	for name, want := range map[int]uint32{longest - 2: 1, longest - 1: 0, longest: 0} {
 		if got, err := fitMetaToSizeLimit(id, full(name, 1)); err != nil || got.GetAttributes().GetKnows() != want {
-			t.Errorf("a name of %d bytes, at most %d: it says %d, %v", name, longest, got.GetAttributes().GetKnows(), err)
+			t.Errorf("a name of %d bytes, at most %d: feature level %d, %v", name, longest, got.GetAttributes().GetKnows(), err)
 		}
 	}
 	if _, err := fitMetaToSizeLimit(id, full(longest+1, 1)); err == nil {

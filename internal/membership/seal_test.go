@@ -24,18 +24,18 @@ func TestAcceptedPackets(t *testing.T) {
 		apart        time.Duration // time since some node last lacked the keys
 		arrives      bool
 	}{
-		"plaintext":                      {arrives: true},
-		"plaintext to a node with keys":  {to: keyring.Ring{old}, arrives: true},
-		"plaintext where all seal":       {to: keyring.Ring{old}, asks: true, apart: time.Hour},
-		"plaintext where all seal now":   {to: keyring.Ring{old}, asks: true, apart: time.Minute, arrives: true},
-		"plaintext while the key is new": {to: keyring.Ring{new}, asks: true, arrives: true},
-		"sealed":                         {from: keyring.Ring{old}, to: keyring.Ring{old}, shares: true, asks: true, apart: time.Hour, arrives: true},
-		"to a node that does not seal":   {from: keyring.Ring{old}, to: keyring.Ring{old}, shares: true, arrives: true},
-		"by the key before":              {from: keyring.Ring{old}, to: keyring.Ring{new, old}, shares: true, asks: true, arrives: true},
-		"by a newer key":                 {from: keyring.Ring{new, old}, to: keyring.Ring{new, old}, shares: true, asks: true, arrives: true},
-		"by a key that was replaced":     {from: keyring.Ring{old}, to: keyring.Ring{keyOf(30*time.Minute, 4), old}, shares: true, asks: true},
-		"by a stranger":                  {from: keyring.Ring{other}, to: keyring.Ring{old}, shares: true, asks: true},
-		"by a stranger, to no seal":      {from: keyring.Ring{other}, to: keyring.Ring{old}, shares: true},
+		"plaintext":                        {arrives: true},
+		"plaintext to a node with keys":    {to: keyring.Ring{old}, arrives: true},
+		"plaintext when all encrypt":       {to: keyring.Ring{old}, asks: true, apart: time.Hour},
+		"plaintext just after key sharing": {to: keyring.Ring{old}, asks: true, apart: time.Minute, arrives: true},
+		"plaintext while the key is new":   {to: keyring.Ring{new}, asks: true, arrives: true},
+		"sealed":                           {from: keyring.Ring{old}, to: keyring.Ring{old}, shares: true, asks: true, apart: time.Hour, arrives: true},
+		"to a node that does not encrypt":  {from: keyring.Ring{old}, to: keyring.Ring{old}, shares: true, arrives: true},
+		"by the previous key":              {from: keyring.Ring{old}, to: keyring.Ring{new, old}, shares: true, asks: true, arrives: true},
+		"by a newer key":                   {from: keyring.Ring{new, old}, to: keyring.Ring{new, old}, shares: true, asks: true, arrives: true},
+		"by a key that was replaced":       {from: keyring.Ring{old}, to: keyring.Ring{keyOf(30*time.Minute, 4), old}, shares: true, asks: true},
+		"by an unknown key":                {from: keyring.Ring{other}, to: keyring.Ring{old}, shares: true, asks: true},
+		"unknown key, plaintext allowed":   {from: keyring.Ring{other}, to: keyring.Ring{old}, shares: true},
 	} {
 		from, to := &keyManager{now: time.Now}, &keyManager{now: time.Now}
 		from.setKeys(c.from, KeyPolicy{Encrypt: c.shares})
@@ -44,7 +44,7 @@ func TestAcceptedPackets(t *testing.T) {
 		packet := from.current.Load().encrypt(append(bytes.Clone(label), body...), body)
 		if sealed := !bytes.Contains(packet, body); sealed != c.shares || sealed &&
 			len(packet) != len(label)+len(body)+encryptionOverheadBytes {
-			t.Errorf("%s: sealed: %v, with %d bytes", name, sealed, len(packet))
+			t.Errorf("%s: encrypted: %v, with %d bytes", name, sealed, len(packet))
 		}
 		got, err := to.current.Load().decrypt(packet, packet[len(label):])
 		if (err == nil) != c.arrives || err == nil && !bytes.Equal(got, body) {
@@ -85,7 +85,7 @@ func TestNewNodeLearnsKeys(t *testing.T) {
 	c := socketNode(t, 3, "one", a.Addr())
 	c.UseKeys(nil, all)
 	eventuallyRealTime(t, "the nodes did not meet", func() bool { return len(a.Nodes()) == 2 && len(b.Nodes()) == 2 && len(c.Nodes()) == 2 })
-	eventuallyRealTime(t, "the new node did not hear the keys",
+	eventuallyRealTime(t, "the new node did not receive the keys",
 		func() bool { return c.transport.keys.current.Load().encryptionKey != nil })
 
 	conn, err := net.Dial("udp", a.Addr())
@@ -94,7 +94,7 @@ func TestNewNodeLearnsKeys(t *testing.T) {
 	}
 	defer conn.Close()
 	refused := a.Stats().InvalidTraffic
-	eventuallyRealTime(t, "plaintext was taken", func() bool {
+	eventuallyRealTime(t, "plaintext was accepted", func() bool {
 		if _, err := conn.Write(append([]byte{244, byte(len(clusterLabel("one")))}, clusterLabel("one")...)); err != nil {
 			t.Fatal(err)
 		}

@@ -56,7 +56,7 @@ func walk(t testing.TB, a, b *Tree, most int) (leaves []int, sums int) {
 			return w.DifferingLeaves(), sums
 		}
 		if w.DifferingLeaves() != nil && depth < a.height {
-			t.Fatal("leaves before the end")
+			t.Fatal("DifferingLeaves returned leaves before the walk ended")
 		}
 		theirs, err := DescendantHashes(b, depth, nodes)
 		if err != nil {
@@ -93,7 +93,7 @@ func TestWalkFindsDifferingLeaves(t *testing.T) {
 			}
 		}
 		if !slices.Equal(a.tree.leaves, a.rebuildTree().leaves) {
-			t.Fatalf("seed %d: the tree is not that of its items", seed)
+			t.Fatalf("seed %d: the tree differs from one rebuilt from its items", seed)
 		}
 		differ := map[int]bool{}
 		for i := range 200 {
@@ -117,7 +117,7 @@ func TestWalkFindsDifferingLeaves(t *testing.T) {
 			t.Fatalf("seed %d: %d leaves found, %d differ", seed, len(got), len(differ))
 		}
 		if one, _ := walk(t, a.tree, b.tree, 1); len(one) != 1 || !differ[one[0]] {
-			t.Fatalf("seed %d: a walk of one found %v", seed, one)
+			t.Fatalf("seed %d: a walk limited to one leaf found %v", seed, one)
 		}
 	}
 }
@@ -132,7 +132,7 @@ func TestWalkSendsAPath(t *testing.T) {
 	b.set("77", "y")
 	leaves, sums := walk(t, a.tree, b.tree, 1000)
 	if want := []int{leafOf("77", 12)}; !slices.Equal(leaves, want) || sums != 3*16 {
-		t.Errorf("leaves %v, want %v; %d sums", leaves, want, sums)
+		t.Errorf("leaves %v, want %v; %d hashes", leaves, want, sums)
 	}
 }
 
@@ -149,7 +149,7 @@ func TestWalkUnderChange(t *testing.T) {
 				break
 			}
 			if steps > 10 {
-				t.Fatal("no end")
+				t.Fatal("the walk did not terminate")
 			}
 			for range r.IntN(20) {
 				a.set(fmt.Sprint(r.IntN(50)), "a")
@@ -180,7 +180,7 @@ func TestNodeHashes(t *testing.T) {
 		b.set(fmt.Sprint(299-i), "x")
 	}
 	if !slices.Equal(a.tree.leaves, b.tree.leaves) {
-		t.Error("the order shows")
+		t.Error("the leaf hashes depend on insertion order")
 	}
 	for depth := range 6 {
 		for i := range 1 << depth {
@@ -220,11 +220,11 @@ func TestWalkRejectsInvalidInput(t *testing.T) {
 	w := NewWalk(10, 5)
 	for _, n := range []int{0, 1, 15, 17, 1000} {
 		if err := w.Compare(tree, make([]Hash, n)); !errors.Is(err, ErrInvalidWalk) {
-			t.Errorf("%d sums: %v", n, err)
+			t.Errorf("%d hashes: %v", n, err)
 		}
 	}
 	if err := w.Compare(New(9), make([]Hash, 16)); !errors.Is(err, ErrInvalidWalk) {
-		t.Error("trees of two heights")
+		t.Error("Compare accepted a tree of another height")
 	}
 }
 
@@ -238,7 +238,7 @@ func FuzzDescendantHashes(f *testing.F) {
 		}
 		sums, err := DescendantHashes(tree, depth, nodes)
 		if err == nil && len(sums) != len(nodes)<<levelsPerStep(8, depth) {
-			t.Errorf("%d sums for %d nodes at depth %d", len(sums), len(nodes), depth)
+			t.Errorf("%d hashes for %d nodes at depth %d", len(sums), len(nodes), depth)
 		}
 	})
 }

@@ -245,14 +245,14 @@ func TestBootstrapModel(t *testing.T) {
 		t.Errorf("two clusters: %s", bad.describe())
 	}
 	if !founded {
-		t.Error("no state has a cluster: the model models nothing")
+		t.Error("no state has a cluster: the model is vacuous")
 	}
 }
 
 func TestBootstrapModelFailsWithoutRules(t *testing.T) {
 	for name, rules := range map[string]modelRules{
-		"votes that are not binding":             {allowRevote: true},
-		"founders that decide what they gave up": {commitAbandoned: true},
+		"votes that are not binding":     {allowRevote: true},
+		"commits of abandoned proposals": {commitAbandoned: true},
 	} {
 		if _, bad, _ := newModel(t, 2, rules).explore(); bad == nil {
 			t.Errorf("with %s the model still finds no two clusters", name)
@@ -262,6 +262,6 @@ func TestBootstrapModelFailsWithoutRules(t *testing.T) {
 
 func (w modelState) describe() string {
 	var b strings.Builder
-	fmt.Fprintf(&b, "votes %v decided %v drawn %v abandoned %v", w.votes, w.decided, w.numProposed, w.abandoned)
+	fmt.Fprintf(&b, "votes %v decided %v proposed %v abandoned %v", w.votes, w.decided, w.numProposed, w.abandoned)
 	return b.String()
 }

@@ -38,7 +38,7 @@ func TestBootstrapFormsOneCluster(t *testing.T) {
 			c.converge(t)
 			for _, id := range c.ids() {
 				if c.get(id).Fingerprint() != first.Fingerprint() {
-					t.Errorf("%s holds another document than the first node", c.names[id])
+					t.Errorf("%s has different metadata from the first node", c.names[id])
 				}
 			}
 		})
@@ -53,7 +53,7 @@ func TestBootstrapSurvivesRestart(t *testing.T) {
 		t.Fatalf("after the restart: %+v", s)
 	}
 	if err := m.Bootstrap(t.Context()); err != nil {
-		t.Fatalf("Run of a founded node: %v", err)
+		t.Fatalf("Bootstrap on a bootstrapped node: %v", err)
 	}
 }
 
@@ -73,7 +73,7 @@ func TestCompetingBootstrapsNeverFormTwoClusters(t *testing.T) {
 		decided += bootstrapUnderFaults(t, seed, 2+int(seed%4), founders, false)
 	}
 	if decided == 0 {
-		t.Error("no run decided anything: the test tests nothing")
+		t.Error("no run formed a cluster, so the test is vacuous")
 	}
 }
 
@@ -126,7 +126,7 @@ func bootstrapUnderFaults(t *testing.T, seed uint64, n int, founder func(ring.No
 			}
 		}
 		if got := all(); len(got) > 1 {
-			t.Fatalf("seed %d, step %d: %d clusters were founded: %v", seed, i, len(got), got)
+			t.Fatalf("seed %d, step %d: %d clusters were bootstrapped: %v", seed, i, len(got), got)
 		}
 	}
 	got := all()
@@ -179,10 +179,10 @@ func TestBootstrapReplacesProposalAfterWipe(t *testing.T) {
 	}
 	s := c.node(0).Snapshot()
 	if !s.Bootstrapped() || !s.IsMember(nodeID(7)) || s.IsMember(lost) {
-		t.Fatalf("the cluster was not founded with the new node: %s", c.node(0).BootstrapStatus())
+		t.Fatalf("the cluster was not bootstrapped with the new node: %s", c.node(0).BootstrapStatus())
 	}
 	if bytes.Equal(first, c.node(0).bootstrap.proposal.GetProposalId()) {
-		t.Error("the proposal of other nodes has the old one's id")
+		t.Error("the new proposal reuses the old proposal's ID")
 	}
 	c.node(0).bootstrap.sendDecision(ctx)
 	if !c.node(1).Snapshot().Bootstrapped() || !c.get(nodeID(7)).Snapshot().Bootstrapped() {
@@ -200,7 +200,7 @@ func TestFormerBootstrapNodeReleasesVotes(t *testing.T) {
 	c.setDeliver(nil)
 	takeStep(t, c, 0)
 	if c.node(0).Snapshot().Bootstrapped() {
-		t.Fatal("founded without the rival's vote")
+		t.Fatal("bootstrapped without the rival's vote")
 	}
 	rival = false // its --join is corrected
 	c.start(nodeID(1))
@@ -209,7 +209,7 @@ func TestFormerBootstrapNodeReleasesVotes(t *testing.T) {
 		takeStep(t, c, 0)
 	}
 	if !c.node(0).Snapshot().Bootstrapped() {
-		t.Fatalf("not founded once the rival has given up: %s", c.node(0).BootstrapStatus())
+		t.Fatalf("not bootstrapped once the rival has given up: %s", c.node(0).BootstrapStatus())
 	}
 }
 
@@ -224,13 +224,13 @@ func TestBootstrapExcludesMismatchedExpect(t *testing.T) {
 	}
 	s := c.node(0).Snapshot()
 	if !s.Bootstrapped() || s.IsMember(nodeID(1)) {
-		t.Fatalf("founded %v with members %v: %s", s.Bootstrapped(), s.Members(), c.node(0).BootstrapStatus())
+		t.Fatalf("bootstrapped %v with members %v: %s", s.Bootstrapped(), s.Members(), c.node(0).BootstrapStatus())
 	}
 	if _, err := c.node(1).SyncWith(t.Context(), nodeID(0)); !errors.Is(err, ErrNotMember) {
-		t.Errorf("a candidate that hears of the cluster: %v", err)
+		t.Errorf("SyncWith on a nonmember: %v", err)
 	}
 	if c.node(1).Snapshot().Bootstrapped() {
-		t.Error("a node that the cluster does not name has adopted it")
+		t.Error("a nonmember adopted the cluster metadata")
 	}
 }
 
@@ -243,15 +243,15 @@ func TestJoiningNodeAdoptsMetadata(t *testing.T) {
 		auto   bool
 		want   bool
 	}{
-		"nothing":               {},
-		"it joins by itself":    {auto: true, want: true},
-		"it is added":           {staged: &pb.RingChange{Kind: pb.RingChange_KIND_ADD, NodeId: id(1)}, want: true},
-		"another one is added":  {staged: &pb.RingChange{Kind: pb.RingChange_KIND_ADD, NodeId: id(7)}},
-		"it replaces one":       {staged: &pb.RingChange{Kind: pb.RingChange_KIND_REPLACE, NodeId: id(2), WithId: id(1)}, want: true},
-		"another one does":      {staged: &pb.RingChange{Kind: pb.RingChange_KIND_REPLACE, NodeId: id(2), WithId: id(7)}},
-		"it comes under a name": {staged: &pb.RingChange{Kind: pb.RingChange_KIND_REPLACE, NodeId: id(2), Node: "n1"}, want: true},
-		"under another name":    {staged: &pb.RingChange{Kind: pb.RingChange_KIND_REPLACE, NodeId: id(2), Node: "n2"}},
-		"somebody leaves":       {staged: &pb.RingChange{Kind: pb.RingChange_KIND_LEAVE, NodeId: id(1)}},
+		"nothing":                {},
+		"auto-join":              {auto: true, want: true},
+		"it is added":            {staged: &pb.RingChange{Kind: pb.RingChange_KIND_ADD, NodeId: id(1)}, want: true},
+		"another one is added":   {staged: &pb.RingChange{Kind: pb.RingChange_KIND_ADD, NodeId: id(7)}},
+		"it replaces one":        {staged: &pb.RingChange{Kind: pb.RingChange_KIND_REPLACE, NodeId: id(2), WithId: id(1)}, want: true},
+		"replacement by another": {staged: &pb.RingChange{Kind: pb.RingChange_KIND_REPLACE, NodeId: id(2), WithId: id(7)}},
+		"replacement by name":    {staged: &pb.RingChange{Kind: pb.RingChange_KIND_REPLACE, NodeId: id(2), Node: "n1"}, want: true},
+		"under another name":     {staged: &pb.RingChange{Kind: pb.RingChange_KIND_REPLACE, NodeId: id(2), Node: "n2"}},
+		"a leave is staged":      {staged: &pb.RingChange{Kind: pb.RingChange_KIND_LEAVE, NodeId: id(1)}},
 	} {
 		t.Run(name, func(t *testing.T) {
 			c := newCluster(t, 4, func(o *Options) {
@@ -271,7 +271,7 @@ func TestJoiningNodeAdoptsMetadata(t *testing.T) {
 			_, err := c.node(1).SyncWith(t.Context(), nodeID(0))
 			s := c.node(1).Snapshot()
 			if (err == nil) != test.want || s.Bootstrapped() != test.want || !test.want && !errors.Is(err, ErrNotMember) {
-				t.Errorf("founded %t, %v, want %t", s.Bootstrapped(), err, test.want)
+				t.Errorf("bootstrapped %t, %v, want %t", s.Bootstrapped(), err, test.want)
 			}
 			if test.want && s.IsMember(nodeID(1)) {
 				t.Error("it is a member before the ring has changed")
@@ -286,7 +286,7 @@ func TestRunEndsWithItsContext(t *testing.T) {
 	defer cancel()
 	c.node(0).opts.BootstrapInterval = time.Millisecond
 	if err := c.node(0).Bootstrap(ctx); !errors.Is(err, context.DeadlineExceeded) {
-		t.Errorf("Run returned %v", err)
+		t.Errorf("Bootstrap returned %v", err)
 	}
 }
 

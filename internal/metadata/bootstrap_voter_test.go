@@ -73,7 +73,7 @@ func TestAVoterVotesOnce(t *testing.T) {
 	}
 	rival.Step = pb.Propose_STEP_DECIDE
 	if r, err := v.handle(id, rival); !errors.Is(err, ErrBootstrapRejected) || r.docToAdopt != nil {
-		t.Errorf("the rival says that it has won: %+v, %v", r, err)
+		t.Errorf("DECIDE from the rival: %+v, %v", r, err)
 	}
 	p.Step = pb.Propose_STEP_DECIDE
 	if r, err := v.handle(nodeID(0), p); err != nil || r.docToAdopt == nil {
@@ -81,7 +81,7 @@ func TestAVoterVotesOnce(t *testing.T) {
 	}
 	p.Step = pb.Propose_STEP_CANCEL
 	if r, err := v.handle(nodeID(0), p); err != nil || !r.granted || r.vote != nil {
-		t.Errorf("the founder cancels: %+v, %v", r, err)
+		t.Errorf("the proposer cancels: %+v, %v", r, err)
 	}
 }
 
@@ -98,14 +98,14 @@ func TestVoterValidatesProposal(t *testing.T) {
 		"another cluster's": {func(t *testing.T, _ *bootstrapVoter, p *pb.Propose) {
 			editProposal(t, p, func(d *pb.ClusterDocument) { d.Name = "another" })
 		}, ErrConflict},
-		"of no cluster": {func(t *testing.T, _ *bootstrapVoter, p *pb.Propose) {
+		"no cluster ID": {func(t *testing.T, _ *bootstrapVoter, p *pb.Propose) {
 			editProposal(t, p, func(d *pb.ClusterDocument) { d.ClusterId, d.Epochs, d.Buckets = nil, nil, nil })
 		}, ErrBootstrapRejected},
-		"without this node": {func(_ *testing.T, v *bootstrapVoter, _ *pb.Propose) { v.self = ring.NodeID{77} }, ErrNotMember},
-		"to a founded node": {func(t *testing.T, v *bootstrapVoter, p *pb.Propose) { v.doc = bootstrappedDocument(t) }, ErrBootstrapRejected},
-		"to one with data":  {func(_ *testing.T, v *bootstrapVoter, _ *pb.Propose) { v.hasClusterID = true }, ErrBootstrapRejected},
-		"of another size":   {func(_ *testing.T, v *bootstrapVoter, _ *pb.Propose) { v.expectedMembers = 5 }, nil},
-		"to a late node":    {func(_ *testing.T, v *bootstrapVoter, _ *pb.Propose) { v.expectedMembers = 0 }, nil},
+		"without this node":     {func(_ *testing.T, v *bootstrapVoter, _ *pb.Propose) { v.self = ring.NodeID{77} }, ErrNotMember},
+		"already bootstrapped":  {func(t *testing.T, v *bootstrapVoter, p *pb.Propose) { v.doc = bootstrappedDocument(t) }, ErrBootstrapRejected},
+		"to one with data":      {func(_ *testing.T, v *bootstrapVoter, _ *pb.Propose) { v.hasClusterID = true }, ErrBootstrapRejected},
+		"of another size":       {func(_ *testing.T, v *bootstrapVoter, _ *pb.Propose) { v.expectedMembers = 5 }, nil},
+		"no --bootstrap-expect": {func(_ *testing.T, v *bootstrapVoter, _ *pb.Propose) { v.expectedMembers = 0 }, nil},
 		"changed under its id": {func(t *testing.T, v *bootstrapVoter, p *pb.Propose) {
 			v.vote = &pb.Vote{ProposalId: p.GetProposalId(), FounderId: p.GetFounderId(), Document: p.GetDocument()}
 			editProposal(t, p, func(d *pb.ClusterDocument) { d.ClusterId[0]++ })

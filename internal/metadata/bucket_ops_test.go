@@ -25,10 +25,10 @@ func TestBucketsAreCreatedAlteredAndDropped(t *testing.T) {
 	}
 	c.converge(t)
 	if again, created, err := c.node(1).Catalog().Create(ctx, &pb.Bucket{Name: "b", N: 2, R: replicaCount(2)}); err != nil || created || again.ID != b.ID {
-		t.Fatalf("create it again, alike: %v, %v", created, err)
+		t.Fatalf("create again with the same settings: %v, %v", created, err)
 	}
 	if _, _, err := c.node(1).Catalog().Create(ctx, &pb.Bucket{Name: "b", N: 3}); !errors.Is(err, ErrBucketExists) {
-		t.Fatalf("create it again, otherwise: %v", err)
+		t.Fatalf("create again with other settings: %v", err)
 	}
 	altered, err := c.node(2).Catalog().Alter(ctx, &pb.AlterBucketRequest{Name: "b", W: namedLevel(pb.Level_LEVEL_ONE), Durability: pb.Durability_DURABILITY_MEMORY})
 	if err != nil || altered.W != 1 || altered.R != ring.Majority || altered.Sync || altered.ID != b.ID {
@@ -52,7 +52,7 @@ func TestBucketsAreCreatedAlteredAndDropped(t *testing.T) {
 	}
 	if _, err := c.node(2).Catalog().Alter(ctx,
 		&pb.AlterBucketRequest{Name: "b", Ttl: &pb.TimeToLive{Kind: &pb.TimeToLive_Ms{}}}); !errors.Is(err, ErrInvalidBucketSettings) {
-		t.Fatalf("alter to a time to live of nothing: %v", err)
+		t.Fatalf("alter to a zero TTL: %v", err)
 	}
 	if _, _, err := c.node(2).Catalog().Create(ctx, &pb.Bucket{Name: "b", N: 2, W: namedLevel(pb.Level_LEVEL_ONE), Durability: pb.Durability_DURABILITY_MEMORY, TtlMs: 1}); !errors.Is(err, ErrBucketExists) {
 		t.Fatalf("create it again, with a time to live: %v", err)
@@ -75,7 +75,7 @@ func TestBucketsAreCreatedAlteredAndDropped(t *testing.T) {
 	}
 	next, created, err := c.node(1).Catalog().Create(ctx, &pb.Bucket{Name: "b", N: 3})
 	if err != nil || !created || next.Generation != 2 || next.ID == b.ID {
-		t.Errorf("create it anew: %+v, %v, %v", next, created, err)
+		t.Errorf("create after the drop: %+v, %v, %v", next, created, err)
 	}
 	if got, ok := c.node(1).Snapshot().BucketByID(next.ID); !ok || got.Name != "b" {
 		t.Error("the new bucket is not found by its id")
@@ -132,7 +132,7 @@ func TestBucketOpsRejectedWithoutLiveMajority(t *testing.T) {
 		}
 	}
 	if c.node(0).Fingerprint() != before {
-		t.Error("a refused act has changed the document")
+		t.Error("a rejected operation changed the metadata")
 	}
 }
 
@@ -276,24 +276,24 @@ func TestReservationsAreBindingAndDurable(t *testing.T) {
 		return stands
 	}
 	if e := claim(0, 1); e.GetBucket().GetN() != 1 {
-		t.Fatalf("the first claim got %v", e)
+		t.Fatalf("the first reservation returned %v", e)
 	}
 	c.start(nodeID(0))
 	if e := claim(0, 2); e.GetBucket().GetN() != 1 {
-		t.Fatalf("after a restart a rival's claim got %v", e)
+		t.Fatalf("after a restart a competing reservation returned %v", e)
 	}
 	claim(1, 2)
 	c.setDead(nodeID(2), true)
 	var e *MajorityError
 	if _, _, err := c.node(0).Catalog().Create(ctx, &pb.Bucket{Name: "b", N: 1}); !errors.As(err, &e) ||
 		e.NotAttempted || e.Received != 1 {
-		t.Fatalf("while the third member's claim decides: %v", err)
+		t.Fatalf("while the outcome depends on the dead member: %v", err)
 	}
 	c.setDead(nodeID(2), false)
 	claim(2, 3)
 	b, created, err := c.node(0).Catalog().Create(ctx, &pb.Bucket{Name: "b", N: 1})
 	if err != nil || !created || b.Generation != 2 {
-		t.Fatalf("when no claim of a generation can win: %+v, %v, %v", b, created, err)
+		t.Fatalf("when no reservation of a generation can win: %+v, %v, %v", b, created, err)
 	}
 }
 
@@ -357,6 +357,6 @@ func TestCreateUsesOneSnapshot(t *testing.T) {
 	}
 	result, other, err := n.catalog.reserveBucketName(t.Context(), asked, n.Snapshot().Epoch)
 	if err != nil || result != reserveSuperseded || isReservation(other) || other.GetBucket().GetN() != 2 {
-		t.Errorf("outcome %d: %+v, %v; want the bucket that is there", result, other, err)
+		t.Errorf("outcome %d: %+v, %v; want the existing bucket", result, other, err)
 	}
 }

@@ -67,7 +67,7 @@ func TestImpossibleSettingsAreRefused(t *testing.T) {
 		"no name":         {},
 		"a long name":     {Name: strings.Repeat("x", 256)},
 		"invalid UTF-8":   {Name: "a\xff"},
-		"a control":       {Name: "a\nb"},
+		"control char":    {Name: "a\nb"},
 		"n above members": {Name: "b", N: 6},
 		"n above 7":       {Name: "b", N: 1 << 31},
 		"r above n":       {Name: "b", N: 2, R: replicaCount(3)},
@@ -78,7 +78,7 @@ func TestImpossibleSettingsAreRefused(t *testing.T) {
 		"conflict":        {Name: "b", Conflict: 9},
 		"durability":      {Name: "b", Durability: 9},
 		"negative ttl":    {Name: "b", TtlMs: -1},
-		"ttl beyond":      {Name: "b", TtlMs: causal.MaxTTL.Milliseconds() + 1},
+		"ttl above max":   {Name: "b", TtlMs: causal.MaxTTL.Milliseconds() + 1},
 		"huge ttl":        {Name: "b", TtlMs: 1<<63 - 1},
 	} {
 		if _, err := normalizeBucket(in, 5); !errors.Is(err, ErrInvalidBucketSettings) {

@@ -42,7 +42,7 @@ func TestCandidate(t *testing.T) {
 		if err := node.MarkHandoffComplete(t.Context()); err != nil {
 			t.Fatal(err)
 		}
-		want("handed on", false, false)
+		want("handed off", false, false)
 	}
 	e = install(mustEpoch(try(e, 0, 1, 2, 3).Commit()))
 	want("a member", true, false)
@@ -53,7 +53,7 @@ func TestCandidate(t *testing.T) {
 	}
 	want("gone", false, true)
 	if _, knows := c.node(0).Snapshot().Nodes[late]; knows {
-		t.Error("the address of one that is gone is kept")
+		t.Error("the departed node's address is still stored")
 	}
 }
 
@@ -71,14 +71,14 @@ func TestAbortedJoinOfUnawareNode(t *testing.T) {
 	}
 	c.converge(t)
 	if snap := node.Snapshot(); !snap.Bootstrapped() || snap.IsMember(late) || !slices.Contains(snap.DataHolders(), late) {
-		t.Fatalf("founded %v, holders %v", snap.Bootstrapped(), snap.DataHolders())
+		t.Fatalf("bootstrapped %v, holders %v", snap.Bootstrapped(), snap.DataHolders())
 	}
 	if err := node.MarkHandoffComplete(t.Context()); err != nil {
 		t.Fatal(err)
 	}
 	c.converge(t)
 	if holders := c.node(0).Snapshot().DataHolders(); slices.Contains(holders, late) {
-		t.Errorf("it is waited for yet: %v", holders)
+		t.Errorf("the node is still a data holder after its handoff: %v", holders)
 	}
 }
 
@@ -93,7 +93,7 @@ func TestConcurrentRecoveries(t *testing.T) {
 		t.Fatal(err)
 	}
 	if c.node(0).Snapshot().Incarnation == c.node(1).Snapshot().Incarnation {
-		t.Fatal("two recoveries have one incarnation")
+		t.Fatal("two recoveries have the same incarnation")
 	}
 	two, err = c.node(0).AdoptRecovery(ctx, two)
 	one, err2 = c.node(1).AdoptRecovery(ctx, one)
@@ -115,6 +115,6 @@ func TestConcurrentRecoveries(t *testing.T) {
 		t.Errorf("recovered again: %v", err)
 	}
 	if _, err := c.node(2).AdoptRecovery(ctx, one); !errors.Is(err, ErrRecoveryRejected) {
-		t.Errorf("one that was given up follows: %v", err)
+		t.Errorf("AdoptRecovery on a node that is not a survivor: %v", err)
 	}
 }

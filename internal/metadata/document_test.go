@@ -237,10 +237,10 @@ func TestMalformedDocumentsAreRefused(t *testing.T) {
 		"n of 8":                      func(d *pb.ClusterDocument) { d.Buckets["b"].Bucket.N = 8 },
 		"another id":                  func(d *pb.ClusterDocument) { d.Buckets["b"].Bucket.Id++ },
 		"generation 0":                func(d *pb.ClusterDocument) { d.Buckets["b"].Generation = 0 },
-		"a claim":                     func(d *pb.ClusterDocument) { d.Buckets["b"].Bucket.AlteredHlc = 0 },
+		"a reservation":               func(d *pb.ClusterDocument) { d.Buckets["b"].Bucket.AlteredHlc = 0 },
 		"a history of the future":     func(d *pb.ClusterDocument) { d.History = map[uint64]*pb.EpochChange{3: u.historyEntry(3)} },
-		"a history of nothing":        func(d *pb.ClusterDocument) { d.History = map[uint64]*pb.EpochChange{1: {}} },
-		"a history of the founding":   func(d *pb.ClusterDocument) { d.History = map[uint64]*pb.EpochChange{0: u.historyEntry(1)} },
+		"an empty history entry":      func(d *pb.ClusterDocument) { d.History = map[uint64]*pb.EpochChange{1: {}} },
+		"a history entry for epoch 0": func(d *pb.ClusterDocument) { d.History = map[uint64]*pb.EpochChange{0: u.historyEntry(1)} },
 		"a drop without its time":     func(d *pb.ClusterDocument) { d.Buckets["b"].Dropped, d.Buckets["b"].DroppedHlc = true, 0 },
 	} {
 		d := valid()
@@ -307,7 +307,7 @@ func FuzzPropose(f *testing.F) {
 			t.Fatal("a vote without a grant, or for a malformed proposal")
 		}
 		if r.docToAdopt != nil {
-			t.Fatal("adopted what it has not voted for")
+			t.Fatal("the voter adopted a proposal that it had not voted for")
 		}
 	})
 }

@@ -72,7 +72,7 @@ func TestInstall(t *testing.T) {
 	} {
 		err := m.InstallEpoch(t.Context(), step.e)
 		if !errors.Is(err, step.err) || m.Snapshot().Epoch.Number != step.number || told != step.told {
-			t.Errorf("step %d: %v, at %d, told %d times", i, err, m.Snapshot().Epoch.Number, told)
+			t.Errorf("step %d: %v, at %d, %d notifications", i, err, m.Snapshot().Epoch.Number, told)
 		}
 	}
 	var conflict *ConflictError
@@ -98,7 +98,7 @@ func TestInstall(t *testing.T) {
 	}
 	_, err := c.node(2).MergeRemote(t.Context(), again.EncodedDocument())
 	if snap := c.node(2).Snapshot(); err != nil || snap.Epoch.Number != 2 || len(snap.History) != 2 {
-		t.Errorf("offered to another: %v", err)
+		t.Errorf("MergeRemote on another node: %v", err)
 	}
 }
 
@@ -113,7 +113,7 @@ func TestInstallIsDurableBeforeItIsVisible(t *testing.T) {
 		t.Errorf("on a failed disk: %v, at %d", err, m.Snapshot().Epoch.Number)
 	}
 	if c.start(nodeID(0)).Snapshot().Epoch.Number != 0 {
-		t.Error("it is there after the restart")
+		t.Error("the epoch is installed after the restart although its write failed")
 	}
 	if err := newCluster(t, 1, nil).node(0).InstallEpoch(t.Context(), e); !errors.Is(err, ErrNotBootstrapped) {
 		t.Errorf("without a cluster: %v", err)
@@ -134,12 +134,12 @@ func TestIncompatibleEpochHistories(t *testing.T) {
 		late *ring.Epoch
 		ok   bool
 	}{
-		"an aborted move":  {mustEpoch(mustEpoch(second.Begin(testLayout(t, 3, 7))).Abort()), true},
-		"skipped":          {numbered(testLayout(t, 5, 9), 8), true},
-		"an older layout":  {numbered(testLayout(t, 4, 5), 8), false},
-		"another layout":   {numbered(testLayout(t, 5, 6), 8), false},
-		"can't be next":    {numbered(testLayout(t, 5, 7), 3), false},
-		"the same content": {second, true},
+		"aborted rebalance": {mustEpoch(mustEpoch(second.Begin(testLayout(t, 3, 7))).Abort()), true},
+		"skipped":           {numbered(testLayout(t, 5, 9), 8), true},
+		"an older layout":   {numbered(testLayout(t, 4, 5), 8), false},
+		"another layout":    {numbered(testLayout(t, 5, 6), 8), false},
+		"can't be next":     {numbered(testLayout(t, 5, 7), 3), false},
+		"the same content":  {second, true},
 	} {
 		if why := epochSuccessionProblem(second, c.late); (why == "") != c.ok {
 			t.Errorf("%s: %q", name, why)
@@ -171,11 +171,11 @@ func TestHistoryMergeIsSemilatticeJoin(t *testing.T) {
 		}
 		if len(ab) > maxHistoryEntries || !equal(ab, mergeHistory(b, a)) || !equal(ab, mergeHistory(ab, a)) ||
 			!equal(mergeHistory(ab, c), mergeHistory(a, mergeHistory(b, c))) {
-			t.Fatalf("no join of %v and %v", a, b)
+			t.Fatalf("merge is not a semilattice join for %v and %v", a, b)
 		}
 	}
 	if full == 0 {
-		t.Error("none came to its bound")
+		t.Error("no history reached maxHistoryEntries")
 	}
 }
 
@@ -205,7 +205,7 @@ func TestReservationsAcrossMembershipChange(t *testing.T) {
 	commit := mustEpoch(begun.Commit())
 	c.installEpochs(t, begun)
 	if err := c.node(0).Catalog().BlockBucketChanges(ctx, begun, false); err != nil {
-		t.Fatalf("what is decided: %v", err)
+		t.Fatalf("BlockBucketChanges for an installed epoch: %v", err)
 	}
 	want, err := normalizeBucket(&pb.Bucket{Name: "open", N: 2}, 5)
 	if err != nil {
@@ -223,15 +223,15 @@ func TestReservationsAcrossMembershipChange(t *testing.T) {
 	var open *PendingReservationsError
 	if err := c.node(0).Catalog().BlockBucketChanges(ctx, commit, false); !errors.As(err, &open) ||
 		!slices.Equal(open.Buckets, []string{"open"}) {
-		t.Fatalf("an open claim: %v", err)
+		t.Fatalf("with a pending reservation: %v", err)
 	}
 	if err := c.node(4).Catalog().ResolveReservations(ctx, open.Reservations); err != nil {
-		t.Fatalf("settle: %v", err)
+		t.Fatalf("ResolveReservations: %v", err)
 	}
 	c.converge(t)
 	for i := range 5 {
 		if b, ok := c.node(i).Snapshot().Bucket("open"); !ok || b.N != 2 || b.Generation != 1 {
-			t.Fatalf("node %d: the creation that was settled is not there", i)
+			t.Fatalf("node %d: the resolved reservation did not create the bucket", i)
 		}
 	}
 	for i := range 3 {
@@ -262,7 +262,7 @@ func TestReservationsAcrossMembershipChange(t *testing.T) {
 		t.Errorf("create under the new members: %v", err)
 	}
 	if _, err := c.node(0).catalog.grantReservation(ctx, claim, 0, 1); !errors.Is(err, ErrEpochPending) {
-		t.Errorf("a claim at the epoch before: %v", err)
+		t.Errorf("a reservation in the previous epoch: %v", err)
 	}
 }
 
@@ -295,7 +295,7 @@ func TestUnresolvableReservations(t *testing.T) {
 		t.Fatal(err)
 	}
 	if b, ok := c.node(0).Snapshot().Bucket("open"); !ok || b.Generation != 2 || b.N != 1 {
-		t.Errorf("settled as %+v", b)
+		t.Errorf("resolved as %+v", b)
 	}
 	for what, raw := range map[string][]byte{"garbage": []byte("garbage"), "too much": make([]byte, MaxDocumentBytes+1)} {
 		if err := c.node(1).Catalog().ResolveReservations(ctx, raw); !errors.Is(err, ErrMalformed) {
@@ -317,6 +317,6 @@ func TestUnresolvableReservations(t *testing.T) {
 		t.Fatal(err)
 	}
 	if _, err := c.node(0).catalog.grantReservation(ctx, other, 0, 1); !errors.Is(err, ErrEpochPending) {
-		t.Errorf("granted behind the fence: %v", err)
+		t.Errorf("a reservation after BlockBucketChanges: %v", err)
 	}
 }

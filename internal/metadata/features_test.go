@@ -78,14 +78,14 @@ func TestOldReleaseCannotJoin(t *testing.T) {
 		t.Fatal(err)
 	}
 	if _, err := c.node(0).MergeRemote(t.Context(), raw); err == nil || !strings.Contains(err.Error(), "features of a newer version") {
-		t.Errorf("offered the document: %v", err)
+		t.Errorf("merging newer metadata: %v", err)
 	}
 	d := newDisk()
 	d.meta[documentRecord], d.adopted = raw, [16]byte(later.GetClusterId())
 	o := c.node(0).opts
 	o.Store = d
 	if _, err := New(o); err == nil || !strings.Contains(err.Error(), "features of a newer version") {
-		t.Errorf("started with the document: %v", err)
+		t.Errorf("starting with newer metadata: %v", err)
 	}
 }
 
@@ -104,6 +104,6 @@ func TestObjectivesRequireFeatureLevel(t *testing.T) {
 		t.Errorf("a negative time: %v", err)
 	}
 	if needs := c.node(0).current.Load().doc.wire.GetNeeds(); needs < FeatureArchive {
-		t.Errorf("members that don't know wishes can still join: %d", needs)
+		t.Errorf("members without recovery objectives can still join: feature level %d", needs)
 	}
 }

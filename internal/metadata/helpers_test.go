@@ -294,7 +294,7 @@ func (c *cluster) bootstrapAll(t testing.TB) {
 	for _, id := range c.ids() {
 		all.Go(func() {
 			if err := c.get(id).Bootstrap(t.Context()); err != nil {
-				t.Errorf("found the cluster: %v", err)
+				t.Errorf("bootstrap: %v", err)
 			}
 		})
 	}
@@ -309,7 +309,7 @@ func (c *cluster) converge(t testing.TB) {
 			for _, b := range c.ids() {
 				if a != b && c.alive(a) && c.alive(b) {
 					if _, err := c.get(a).SyncWith(t.Context(), b); err != nil && !errors.Is(err, ErrNotMember) {
-						t.Fatalf("exchange %s with %s: %v", c.names[a], c.names[b], err)
+						t.Fatalf("sync %s with %s: %v", c.names[a], c.names[b], err)
 					}
 				}
 			}

@@ -96,7 +96,7 @@ func TestNodeWithDataDoesNotBootstrap(t *testing.T) {
 		takeStep(t, c, 0)
 	}
 	if m := c.node(0); m.Snapshot().Bootstrapped() || m.BootstrapStatus() == "" {
-		t.Errorf("a node whose directory names a cluster has founded one: %q", m.BootstrapStatus())
+		t.Errorf("a node whose directory has a cluster ID bootstrapped a new cluster: %q", m.BootstrapStatus())
 	}
 }
 
@@ -126,7 +126,7 @@ func TestMemberNamed(t *testing.T) {
 		t.Errorf("n1 is %v, %v", id, ok)
 	}
 	if _, ok := c.node(0).Snapshot().MemberNamed("n9"); ok {
-		t.Error("a name that nobody has is a member's")
+		t.Error("MemberNamed found an unknown name")
 	}
 }
 
@@ -140,7 +140,7 @@ func TestLockWaitHonorsContext(t *testing.T) {
 	ctx, cancel := context.WithCancel(t.Context())
 	cancel()
 	if err := c.node(0).SetSelf(ctx, c.attributes(nodeID(0))); !errors.Is(err, context.Canceled) {
-		t.Errorf("SetSelf while another has the turn: %v", err)
+		t.Errorf("SetSelf while the lock is held: %v", err)
 	}
 }
 
@@ -189,23 +189,23 @@ func TestPlan(t *testing.T) {
 		s    bootstrapView
 		want bootstrapStep
 	}{
-		"alone":              {bootstrapView{isBootstrapNode: true, expectedMembers: 3, candidates: three[:1]}, stepWait},
-		"complete":           {bootstrapView{isBootstrapNode: true, expectedMembers: 3, candidates: three}, stepPropose},
-		"no founder":         {bootstrapView{expectedMembers: 3, candidates: three}, stepWait},
-		"no part in it":      {bootstrapView{candidates: three}, stepWait},
-		"two of one name":    {bootstrapView{isBootstrapNode: true, expectedMembers: 3, candidates: []Candidate{three[0], three[1], cand(2, "b")}}, stepWait},
-		"a cluster is there": {bootstrapView{isBootstrapNode: true, expectedMembers: 3, candidates: append([]Candidate{founded}, three...)}, stepWait},
+		"alone":                  {bootstrapView{isBootstrapNode: true, expectedMembers: 3, candidates: three[:1]}, stepWait},
+		"complete":               {bootstrapView{isBootstrapNode: true, expectedMembers: 3, candidates: three}, stepPropose},
+		"not the bootstrap node": {bootstrapView{expectedMembers: 3, candidates: three}, stepWait},
+		"no --bootstrap-expect":  {bootstrapView{candidates: three}, stepWait},
+		"two of one name":        {bootstrapView{isBootstrapNode: true, expectedMembers: 3, candidates: []Candidate{three[0], three[1], cand(2, "b")}}, stepWait},
+		"a cluster is there":     {bootstrapView{isBootstrapNode: true, expectedMembers: 3, candidates: append([]Candidate{founded}, three...)}, stepWait},
 		"proposed": {bootstrapView{isBootstrapNode: true, expectedMembers: 3, candidates: three,
 			proposedMembers: proposal}, stepCollectVotes},
 		"one away":              {bootstrapView{isBootstrapNode: true, expectedMembers: 3, candidates: three[:2], proposedMembers: proposal}, stepWait},
 		"one replaced":          {bootstrapView{isBootstrapNode: true, expectedMembers: 3, candidates: []Candidate{three[0], three[1], cand(4, "c")}, proposedMembers: proposal}, stepAbandon},
 		"one in another zone":   {bootstrapView{isBootstrapNode: true, expectedMembers: 3, candidates: []Candidate{three[0], moved, three[2]}, proposedMembers: proposal}, stepAbandon},
-		"no longer the founder": {bootstrapView{expectedMembers: 3, candidates: three, proposedMembers: proposal}, stepAbandon},
-		"no longer a founder's": {bootstrapView{candidates: three, proposedMembers: proposal}, stepAbandon},
+		"former bootstrap node": {bootstrapView{expectedMembers: 3, candidates: three, proposedMembers: proposal}, stepAbandon},
+		"expect flag removed":   {bootstrapView{candidates: three, proposedMembers: proposal}, stepAbandon},
 		"has data":              {bootstrapView{isBootstrapNode: true, expectedMembers: 3, hasClusterID: true, candidates: three}, stepWait},
-		"one unwilling, a fourth": {bootstrapView{isBootstrapNode: true, expectedMembers: 3,
+		"one declined, a fourth": {bootstrapView{isBootstrapNode: true, expectedMembers: 3,
 			candidates: append([]Candidate{cand(4, "e")}, three...), proposedMembers: proposal, declinedNodes: map[ring.NodeID]bool{nodeID(2): true}}, stepAbandon},
-		"one unwilling, no fourth": {bootstrapView{isBootstrapNode: true, expectedMembers: 3, candidates: three,
+		"one declined, no fourth": {bootstrapView{isBootstrapNode: true, expectedMembers: 3, candidates: three,
 			proposedMembers: proposal, declinedNodes: map[ring.NodeID]bool{nodeID(2): true}}, stepWait},
 	} {
 		c.s.self = nodeID(0)
@@ -225,21 +225,21 @@ func TestPlan(t *testing.T) {
 		want string
 	}{
 		"name taken":                     {bootstrapView{candidates: []Candidate{founded, me}}, "a different --name"},
-		"name taken, joins by itself":    {bootstrapView{autoJoin: true, candidates: []Candidate{founded, me}}, "a different --name"},
+		"name taken, auto-join":          {bootstrapView{autoJoin: true, candidates: []Candidate{founded, me}}, "a different --name"},
 		"a cluster is there":             {bootstrapView{hasSeeds: true, candidates: []Candidate{founded, three[0]}}, "cluster join a`"},
-		"nobody at the given addresses":  {bootstrapView{hasSeeds: true, candidates: three[:1]}, "check --join and --cluster"},
-		"was not told where to look":     {bootstrapView{candidates: three[:1]}, "--bootstrap-expect 1"},
+		"unreachable seeds":              {bootstrapView{hasSeeds: true, candidates: three[:1]}, "check --join and --cluster"},
+		"no seeds":                       {bootstrapView{candidates: three[:1]}, "--bootstrap-expect 1"},
 		"others without a cluster there": {bootstrapView{hasSeeds: true, candidates: three}, "cluster join a`"},
 	} {
 		c.s.self = nodeID(0)
 		if _, _, why := c.s.plan(); !strings.Contains(why, c.want) {
-			t.Errorf("%s: it says %q, want %q", name, why, c.want)
+			t.Errorf("%s: reason = %q, want %q", name, why, c.want)
 		}
 	}
 	// The bootstrap node is always an initial member. The others are chosen by ID.
 	s := bootstrapView{self: nodeID(9), isBootstrapNode: true, expectedMembers: 2, candidates: append([]Candidate{cand(9, "z")}, three...)}
 	if _, members, _ := s.plan(); len(members) != 2 || members[0].ID != nodeID(9) || members[1].ID != nodeID(0) {
-		t.Errorf("the electorate is %v", members)
+		t.Errorf("the initial members are %v", members)
 	}
 }
 

@@ -45,7 +45,7 @@ func TestDroppedBucketsArePurged(t *testing.T) {
 	before := c.node(2).EncodedDocument() // from a node that has not seen all drops
 	c.converge(t)
 	if n, err := c.node(1).Catalog().PurgeDropped(ctx, c.now()); err != nil || n != 4 {
-		t.Fatalf("forgot %d names: %v", n, err)
+		t.Fatalf("purged %d names: %v", n, err)
 	}
 	c.converge(t)
 	for _, id := range c.ids() {
@@ -67,7 +67,7 @@ func TestDroppedBucketsArePurged(t *testing.T) {
 		c.converge(t)
 	}
 	if n, err := c.node(0).Catalog().PurgeDropped(ctx, c.now()); err != nil || n != 0 {
-		t.Errorf("forgot %d names of buckets that are there: %v", n, err)
+		t.Errorf("purged %d names of live buckets: %v", n, err)
 	}
 }
 
@@ -103,7 +103,7 @@ func TestPurgeNeedsAllNodes(t *testing.T) {
 		step.begin()
 		n, err := c.node(0).Catalog().PurgeDropped(ctx, c.now())
 		if n != 0 || err == nil {
-			t.Errorf("%s: forgot %d names: %v", step.what, n, err)
+			t.Errorf("%s: purged %d names: %v", step.what, n, err)
 		}
 		if old, ok := errors.AsType[*UnsupportedFeatureError](err); ok != tooOld || ok &&
 			!slices.Equal(old.Nodes, []string{"n1"}) {
@@ -112,7 +112,7 @@ func TestPurgeNeedsAllNodes(t *testing.T) {
 		step.end()
 	}
 	if n, err := c.node(0).Catalog().PurgeDropped(ctx, c.now()); n != 1 || err != nil {
-		t.Errorf("at last: forgot %d names: %v", n, err)
+		t.Errorf("at last: purged %d names: %v", n, err)
 	}
 }
 
@@ -146,7 +146,7 @@ func TestPurgedBucketDataIsRemoved(t *testing.T) {
 	}
 	c.converge(t)
 	if n, err := c.node(0).Catalog().PurgeDropped(ctx, c.now()); n != 1 || err != nil {
-		t.Fatalf("forgot %d names: %v", n, err)
+		t.Fatalf("purged %d names: %v", n, err)
 	}
 	disk.meta = image
 	m := c.start(nodeID(2))
@@ -156,7 +156,7 @@ func TestPurgedBucketDataIsRemoved(t *testing.T) {
 			t.Fatalf("%s: the bucket is there: %v, or not listed as dropped", when, there)
 		}
 		if err := m.PruneOrphanBuckets(ctx); err != nil || !m.Snapshot().IsBucketDropped(b.ID) {
-			t.Fatalf("%s: its data is forgotten: %v", when, err)
+			t.Fatalf("%s: the bucket was pruned before its data was deleted: %v", when, err)
 		}
 		m = c.start(nodeID(2))
 	}
@@ -191,7 +191,7 @@ func TestStaleReservationDoesNotResurrectBucket(t *testing.T) {
 		c.converge(t)
 	}
 	if n, err := c.node(0).Catalog().PurgeDropped(ctx, c.now()); n != 1 || err != nil {
-		t.Fatalf("forgot %d names: %v", n, err)
+		t.Fatalf("purged %d names: %v", n, err)
 	}
 	c.setDeliver(onlyBetween(1, 2, 3))
 	b, _, err := c.node(1).Catalog().Create(ctx, &pb.Bucket{Name: "x"})
@@ -210,11 +210,11 @@ func TestStaleReservationDoesNotResurrectBucket(t *testing.T) {
 	c.setDeliver(nil)
 	claims, err := c.node(4).Catalog().PendingReservations(ctx)
 	if err != nil || len(claims) == 0 {
-		t.Fatalf("no claim was left: %v", err)
+		t.Fatalf("no reservation is pending: %v", err)
 	}
 	for i := range 5 {
 		if err := c.node(i).Catalog().ResolveReservations(ctx, claims); err != nil && i != 0 {
-			t.Errorf("settle at node %d: %v", i, err)
+			t.Errorf("ResolveReservations on node %d: %v", i, err)
 		}
 	}
 	c.converge(t)
@@ -250,7 +250,7 @@ func TestEpochPropagatesWithAllBuckets(t *testing.T) {
 	c.node(0).catalog.peerCalls.Wait() // wait until all reachable peers have the update
 	c.setDeliver(onlyBetween(2, 3, 4))
 	if _, _, err := c.node(3).Catalog().Create(ctx, &pb.Bucket{Name: "b", N: 1}); !errors.Is(err, ErrBucketExists) {
-		t.Errorf("bucket %x was created over the one that is there: %v", b.ID, err)
+		t.Errorf("bucket %x was replaced by a second create: %v", b.ID, err)
 	}
 }
 
@@ -307,13 +307,13 @@ func TestPurgeNeverLosesOrResurrectsBuckets(t *testing.T) {
 			for name, bucket := range want {
 				b, there := c.get(id).Snapshot().Bucket(name)
 				if there != (bucket != 0) || there && b.ID != bucket {
-					t.Fatalf("seed %d: node %s has %s: %v; is it to be there: %v", seed, c.names[id], name, there, bucket != 0)
+					t.Fatalf("seed %d: node %s has %s: %v; want %v", seed, c.names[id], name, there, bucket != 0)
 				}
 			}
 		}
 	}
 	if forgotten < 100 {
-		t.Errorf("only %d names were forgotten", forgotten)
+		t.Errorf("only %d names were purged", forgotten)
 	}
 }
 
@@ -332,7 +332,7 @@ func TestUnboundedCreateAndDrop(t *testing.T) {
 		}
 		if m.Snapshot().ShouldPurgeDropped(c.now()) {
 			if n, err := m.Catalog().PurgeDropped(t.Context(), c.now()); n != purgeBatchSize || err != nil {
-				t.Fatalf("forgot %d names: %v", n, err)
+				t.Fatalf("purged %d names: %v", n, err)
 			}
 		}
 	}

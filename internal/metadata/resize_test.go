@@ -81,7 +81,7 @@ func TestStagedReplicas(t *testing.T) {
 		"too many":    {Kind: pb.RingChange_KIND_REPLICAS, Bucket: "b", BucketId: 5, N: 8},
 	} {
 		if ringChangeProblem(c) == "" {
-			t.Errorf("%s: it may be staged", name)
+			t.Errorf("%s: the change was accepted", name)
 		}
 	}
 }
@@ -115,6 +115,6 @@ func TestBucketByDatacenter(t *testing.T) {
 		t.Errorf("afterwards: %v", b.Proto())
 	}
 	if last := snap.History[len(snap.History)-2].Buckets; len(last) != 1 || last[0].GetToDatacenters()["eu"] != 1 || last[0].GetFromDatacenters() != nil {
-		t.Errorf("remembered: %v", last)
+		t.Errorf("epoch history: %v", last)
 	}
 }

@@ -56,7 +56,7 @@ func TestStaged(t *testing.T) {
 	begun := beginRebalance(t, c.node(0).Snapshot().Epoch, 0, 2, 3)
 	c.installEpochs(t, begun)
 	if err := c.node(0).UpdateStagedChanges(ctx, nil, nil); !errors.Is(err, ErrRebalancing) {
-		t.Errorf("staged while the ring moves: %v", err)
+		t.Errorf("staged during a rebalance: %v", err)
 	}
 	aborted := mustEpoch(begun.Abort())
 	c.installEpochs(t, aborted)
@@ -81,7 +81,7 @@ func TestStaged(t *testing.T) {
 	c.converge(t)
 	if snap := c.node(2).Snapshot(); !snap.Departed[nodeID(3)].HandedOffOrDead || len(snap.Departed) != 2 ||
 		len(snap.Nodes) != 2 {
-		t.Errorf("once it is given up: %+v, %d nodes", snap.Departed, len(snap.Nodes))
+		t.Errorf("after DeclareDead: %+v, %d nodes", snap.Departed, len(snap.Nodes))
 	}
 	if err := newCluster(t, 1, nil).node(0).UpdateStagedChanges(ctx, nil, nil); !errors.Is(err, ErrNotBootstrapped) {
 		t.Errorf("without a cluster: %v", err)
@@ -138,7 +138,7 @@ func TestStagedMerge(t *testing.T) {
 		a, b, c := draw(), draw(), draw()
 		ab := merge(a, b)
 		if ab.fingerprint != merge(b, a).fingerprint || merge(ab, b).fingerprint != ab.fingerprint || merge(ab, c).fingerprint != merge(a, merge(b, c)).fingerprint {
-			t.Fatalf("no join of %v, %v and %v", a.wire, b.wire, c.wire)
+			t.Fatalf("merge is not a semilattice join for %v, %v and %v", a.wire, b.wire, c.wire)
 		}
 	}
 }
@@ -152,9 +152,9 @@ func TestInvalidStagedChanges(t *testing.T) {
 		"no time": func(w *pb.ClusterDocument) {
 			w.Staged = map[string]*pb.StagedChange{StagedChangeKey(good): {Change: good}}
 		},
-		"an unknown kind":  func(w *pb.ClusterDocument) { w.Staged = map[string]*pb.StagedChange{"": {StagedHlc: 1}} },
-		"a departed name":  func(w *pb.ClusterDocument) { w.Departed = map[string]*pb.Departure{"n1": {Epoch: 1}} },
-		"gone before time": func(w *pb.ClusterDocument) { w.Departed = map[string]*pb.Departure{StagedChangeKey(good): {}} },
+		"an unknown kind":      func(w *pb.ClusterDocument) { w.Staged = map[string]*pb.StagedChange{"": {StagedHlc: 1}} },
+		"a departed name":      func(w *pb.ClusterDocument) { w.Departed = map[string]*pb.Departure{"n1": {Epoch: 1}} },
+		"departure at epoch 0": func(w *pb.ClusterDocument) { w.Departed = map[string]*pb.Departure{StagedChangeKey(good): {}} },
 		"too many partitions": func(w *pb.ClusterDocument) {
 			w.Staged = map[string]*pb.StagedChange{partitionsKey: {StagedHlc: 1, Change: &pb.RingChange{Kind: pb.RingChange_KIND_SPLIT, Partitions: 1 << 30}}}
 		},

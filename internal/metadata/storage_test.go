@@ -26,7 +26,7 @@ func TestBootstrapOnStorage(t *testing.T) {
 	takeStep(t, c, 0)
 	before := c.node(0).Snapshot()
 	if !before.Bootstrapped() || s.Identity().ClusterID != before.ClusterID {
-		t.Fatalf("not founded, or the directory is not bound: %s", c.node(0).BootstrapStatus())
+		t.Fatalf("not bootstrapped, or the directory is not bound: %s", c.node(0).BootstrapStatus())
 	}
 	if err := s.Close(); err != nil {
 		t.Fatal(err)

@@ -53,9 +53,9 @@ func TestAcceptorRejectsInvalidRequests(t *testing.T) {
 		"instance 0":        {action: Prepare, ballot: Ballot{9, testNode(1)}},
 		"no counter":        {action: Prepare, instance: 4, ballot: Ballot{0, testNode(1)}},
 		"counter too high":  {action: Prepare, instance: 4, ballot: Ballot{maxBallotCounter + 1, testNode(1)}},
-		"nobody":            {action: Prepare, instance: 4, ballot: Ballot{Counter: 9}},
-		"stranger":          {action: Prepare, instance: 4, ballot: Ballot{9, testNode(3)}},
-		"stranger's value":  {action: Accept, instance: 4, ballot: Ballot{9, testNode(3)}, value: "v"},
+		"no node ID":        {action: Prepare, instance: 4, ballot: Ballot{Counter: 9}},
+		"nonmember":         {action: Prepare, instance: 4, ballot: Ballot{9, testNode(3)}},
+		"nonmember's value": {action: Accept, instance: 4, ballot: Ballot{9, testNode(3)}, value: "v"},
 		"no value":          {action: Accept, instance: 4, ballot: Ballot{9, testNode(1)}},
 		"too large a value": {action: Accept, instance: 4, ballot: Ballot{9, testNode(1)}, value: string(make([]byte, MaxValueBytes+1))},
 		"two at one ballot": {action: Accept, instance: 4, ballot: Ballot{7, testNode(1)}, value: "w"},
@@ -74,10 +74,10 @@ func TestAcceptorRejectsInvalidRequests(t *testing.T) {
 		t.Fatal(err)
 	}
 	if _, _, err := a.Prepare(4, Ballot{1, testNode(0)}); !errors.Is(err, ErrInvalidRequest) {
-		t.Errorf("a node that is no acceptor: %v", err)
+		t.Errorf("a node that is not an acceptor: %v", err)
 	}
 	if reply, _, err := a.Prepare(3, Ballot{1, testNode(0)}); err != nil || reply.Kind != Decided {
-		t.Errorf("it knows what was decided: %+v, %v", reply, err)
+		t.Errorf("Prepare for a decided instance: %+v, %v", reply, err)
 	}
 }
 
@@ -117,17 +117,17 @@ func TestRecordIsDiscardedAfterDecision(t *testing.T) {
 	a := testAcceptor(t, 4, "three", old)
 	a.RecordDecision(testInstance(t, 4, 3), []byte("stale"))
 	if reply, _, _ := a.Prepare(3, Ballot{1, testNode(1)}); string(reply.Value) != "three" {
-		t.Errorf("a decision told again: %+v", reply)
+		t.Errorf("after a repeated decision: %+v", reply)
 	}
 	a.RecordDecision(testInstance(t, 6, 3), []byte("five"))
-	for name, a := range map[string]*Acceptor{"told": a, "restarted": testAcceptor(t, 6, "five", old)} {
+	for name, a := range map[string]*Acceptor{"running": a, "restarted": testAcceptor(t, 6, "five", old)} {
 		reply, record, err := a.Prepare(6, Ballot{1, testNode(1)})
 		if err != nil || reply.Kind != Promised || !reply.AcceptedBallot.IsZero() || record.Instance != 6 ||
 			!record.Accepted.IsZero() || record.Value != nil {
 			t.Errorf("%s: %+v, %+v, %v", name, reply, record, err)
 		}
 		if a.OpenInstance().Number() != 6 {
-			t.Errorf("%s: open is %d", name, a.OpenInstance().Number())
+			t.Errorf("%s: open instance = %d", name, a.OpenInstance().Number())
 		}
 	}
 	if _, err := NewAcceptor(testNode(0), testInstance(t, 3, 3), nil, old); !errors.Is(err, ErrInvalidConfig) {

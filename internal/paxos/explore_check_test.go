@@ -159,7 +159,7 @@ func (e *explorer) checkChosenIsDurable(w modelState, chosen vote) string {
 		}
 	}
 	if keep < e.in.Majority() {
-		return fmt.Sprintf("%q was chosen, and only %d disks tell of it", chosen.value, keep)
+		return fmt.Sprintf("%q was chosen, and only %d acceptors have it on disk", chosen.value, keep)
 	}
 	return ""
 }
@@ -221,7 +221,7 @@ func (e *explorer) runUncontended(w modelState, who, alive int) string {
 	return "-"
 }
 
-var exhaustive = flag.Bool("exhaustive", false, "walk further, for a minute")
+var exhaustive = flag.Bool("exhaustive", false, "explore more states (takes about a minute)")
 
 // TestExhaustive model-checks two proposers and three acceptors. It explores one ballot per
 // proposer with one crash and no pruning, two ballots without crashes and, unless -short is set,
@@ -238,7 +238,7 @@ func TestExhaustive(t *testing.T) {
 		walks = append(walks, exploration{maxCounter: 2, incarnations: [2]int{2, 1}})
 	}
 	for _, x := range walks {
-		t.Run(fmt.Sprintf("%d counters, lives %v, plain %v", x.maxCounter, x.incarnations, x.noPruning), func(t *testing.T) {
+		t.Run(fmt.Sprintf("%d counters, incarnations %v, no pruning %v", x.maxCounter, x.incarnations, x.noPruning), func(t *testing.T) {
 			t.Parallel()
 			x.rules = allRules()
 			e := explore(t, x)
@@ -247,7 +247,7 @@ func TestExhaustive(t *testing.T) {
 			}
 			t.Logf("%d states, a value chosen in %d", len(e.seen), e.chosen)
 			if e.chosen == 0 || e.chosen == len(e.seen) {
-				t.Error("the walk went nowhere")
+				t.Error("the search is vacuous: a value was chosen in no state or in all states")
 			}
 		})
 	}
@@ -265,7 +265,7 @@ func TestExhaustiveWeakened(t *testing.T) {
 			}
 			e := explore(t, x)
 			if e.problem == "" {
-				t.Fatalf("nothing went wrong in %d states", len(e.seen))
+				t.Fatalf("no violation found in %d states", len(e.seen))
 			}
 			t.Logf("%d states: %s", len(e.seen), e.problem)
 		})

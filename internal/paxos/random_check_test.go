@@ -84,7 +84,7 @@ func TestRandomWeakened(t *testing.T) {
 					return
 				}
 			}
-			t.Error("nothing went wrong")
+			t.Error("no run found a violation")
 		})
 	}
 }

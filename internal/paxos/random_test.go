@@ -259,7 +259,7 @@ func (w *run) sendDecision(from, to int) {
 }
 
 func (w *run) learn(i int, instance uint64, value string) {
-	w.checkChosen("a lesson", instance, value)
+	w.checkChosen("a decision message", instance, value)
 	n := &w.nodes[i]
 	if instance > n.known {
 		n.known, n.last = instance, value

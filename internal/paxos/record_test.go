@@ -64,7 +64,7 @@ func TestDecodeRecordRejectsCorruption(t *testing.T) {
 		}
 		var re *strict.Error
 		if _, err := DecodeRecord(append(bytes.Clone(b), 0)); !errors.As(err, &re) || re.Offset != len(b) {
-			t.Fatalf("a byte behind: %v", err)
+			t.Fatalf("a trailing byte: %v", err)
 		}
 	}
 }
@@ -94,7 +94,7 @@ func TestDecodeRecordRejectsInvalidFields(t *testing.T) {
 		switch r, err := DecodeRecord(b); {
 		case offset < 0:
 			if err != nil {
-				t.Errorf("the one to spoil: %v", err)
+				t.Errorf("the valid record: %v", err)
 			}
 		case !errors.As(err, &re) || re.Offset != offset || !errors.Is(err, ErrMalformedRecord) ||
 			!reflect.DeepEqual(r, Record{}):

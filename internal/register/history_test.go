@@ -131,7 +131,7 @@ func (w *world) respond(a *attempt, s Step[*link]) {
 		at = w.lastPurged
 	}
 	if found := at.find(c.id); found != nil && found.n <= c.since || found == nil && at.n < c.since {
-		w.violation = "an answer is older than what was told before its call began"
+		w.violation = "a response is older than a value observed before its call began"
 		return
 	}
 	w.recordObserved(at)
@@ -314,8 +314,8 @@ func (w *world) runMaintenance(i int) {
 }
 
 var (
-	seeds = flag.Uint64("seeds", 1500, "how many worlds to try")
-	first = flag.Uint64("first", 0, "the first of them")
+	seeds = flag.Uint64("seeds", 1500, "number of simulations to run")
+	first = flag.Uint64("first", 0, "seed of the first simulation")
 )
 
 // simulate runs one simulation. It returns the violation, if any, and the number of client responses.
@@ -341,7 +341,7 @@ func TestLinearizableHistory(t *testing.T) {
 		}
 	}
 	if answers < int(*seeds)*10 {
-		t.Errorf("%d worlds gave %d answers: that is too few to say anything", *seeds, answers)
+		t.Errorf("%d simulations produced only %d responses", *seeds, answers)
 	}
 }
 
@@ -356,7 +356,7 @@ func TestPlantedBugsAreDetected(t *testing.T) {
 					return
 				}
 			}
-			t.Error("nothing goes wrong without this rule")
+			t.Error("the planted bug was not detected")
 		})
 	}
 }

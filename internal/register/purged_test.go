@@ -52,7 +52,7 @@ func TestObsoleteValues(t *testing.T) {
 
 				change := NewChange(func(base string, nothing, _ bool) (Decision, string) {
 					if nothing != (c.want == "") {
-						t.Errorf("write: nothing is %t", nothing)
+						t.Errorf("write: empty register = %t", nothing)
 					}
 					return Apply, base + "+"
 				}, false)

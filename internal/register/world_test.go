@@ -14,11 +14,11 @@ type plantedBug string
 
 const (
 	none                      plantedBug = ""
-	answersBeforeSync         plantedBug = "an owner answers before its disk has it"
-	acceptPromisesNothing     plantedBug = "to accept a change promises no next ballot"
-	repairVotes               plantedBug = "what repair brings counts as a vote"
-	rebalanceIgnoresOldOwners plantedBug = "a move of the ring goes by the new owners alone"
-	refusalsNotRecorded       plantedBug = "a refusal is not noted when the call is repeated"
+	answersBeforeSync         plantedBug = "an owner replies before fsync"
+	acceptPromisesNothing     plantedBug = "accept does not promise the next ballot"
+	repairVotes               plantedBug = "a repaired value counts as a vote"
+	rebalanceIgnoresOldOwners plantedBug = "rebalance quorums ignore the old owners"
+	refusalsNotRecorded       plantedBug = "the refusal of a retry is not recorded"
 )
 
 // replicaState is an owner's state for the item.

@@ -66,7 +66,7 @@ func TestEncodingsAndCompression(t *testing.T) {
 		"as it is":              table,
 		"carriage returns":      strings.ReplaceAll(table, "\n", "\r\n"),
 		"no newlines":           strings.ReplaceAll(table, "\n", "\r"),
-		"spaces behind commas":  "id, name\n1, Zoë\n2, \"a \"\"b\"\", c\"\n",
+		"spaces after commas":   "id, name\n1, Zoë\n2, \"a \"\"b\"\", c\"\n",
 		"a comma at the end":    "id,name,\n1,Zoë,\n2,\"a \"\"b\"\", c\",\n",
 		"byte order mark":       "\xef\xbb\xbf" + table,
 		"UTF-16 with a mark":    encodeUTF16(t, unicode.LittleEndian, unicode.UseBOM, table),
@@ -112,7 +112,7 @@ func TestFormats(t *testing.T) {
 		"a table": {
 			"a|b\n1|2\n|\n3|4\n", Auto, CSV, []string{`{"a":"1","b":"2"}`, "", `{"a":"3","b":"4"}`}, "",
 		},
-		"an old page of lines": {
+		"JSON Lines in Latin-1": {
 			"{\"a\": \"\xeb\"}\n{\"a\": 2}\n", Auto, JSONLines, []string{"! " + errNotUTF8.Error(), `{"a": 2}`}, "",
 		},
 		"lines of spaces": {"a,b\n  \n1,2\n", Auto, CSV, []string{"", `{"a":"1","b":"2"}`}, ""},
@@ -173,7 +173,7 @@ func TestResume(t *testing.T) {
 		t.Fatal(err)
 	}
 	if row, err := marked.Next(); err != nil || marked.Seekable || row.EndOffset != 0 {
-		t.Errorf("behind a byte order mark: %+v, %v, seekable %t", row, err, marked.Seekable)
+		t.Errorf("after a byte order mark: %+v, %v, seekable %t", row, err, marked.Seekable)
 	}
 }
 

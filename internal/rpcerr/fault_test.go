@@ -113,7 +113,7 @@ func TestForwardFailure(t *testing.T) {
 		{refusal("TOO_MANY_SIBLINGS", codes.FailedPrecondition), false, false},
 	} {
 		if f := ClassifyCoordinatorError(test.err); f.Retryable != test.passing || f.MayHaveApplied != test.sent {
-			t.Errorf("%v: %+v; want passing %t, begun %t", test.err, f, test.passing, test.sent)
+			t.Errorf("%v: %+v; want Retryable %t, MayHaveApplied %t", test.err, f, test.passing, test.sent)
 		}
 	}
 }

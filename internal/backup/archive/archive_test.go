@@ -109,7 +109,7 @@ func TestItemsRoundTrip(t *testing.T) {
 		}
 		for i := range got {
 			if want := items[i]; got[i].Bucket != want.Bucket || !bytes.Equal(got[i].Key, want.Key) || !bytes.Equal(got[i].State, want.State) {
-				t.Errorf("%s: item %d is another one", name, i)
+				t.Errorf("%s: item %d differs", name, i)
 				break
 			}
 		}
@@ -176,20 +176,20 @@ func TestNames(t *testing.T) {
 	first := Name{Kind: KindFullBackup, Number: 1, End: boundary(6)}
 	pack := n
 	if pack.NumEarlierMerged = 299; pack.String() != want+"+299" || pack.FirstNumber() != 17043 {
-		t.Errorf("%s from %d on", pack, pack.FirstNumber())
+		t.Errorf("pack name = %s, first number = %d", pack, pack.FirstNumber())
 	}
 	for _, n := range []Name{n, first, pack} {
 		if got, ok := ParseName(n.String()); !ok || got != n {
-			t.Errorf("%s is %+v, %t", n, got, ok)
+			t.Errorf("%s parsed as %+v, %t", n, got, ok)
 		}
 	}
 	document := MetadataName{boundary(6), 0xfe}
 	if got, ok := ParseMetadataName(document.String()); !ok || got != document || document.String() != "cluster/20260504T120006Z-00000000000000fe" {
-		t.Errorf("%s is %+v, %t", document, got, ok)
+		t.Errorf("%s parsed as %+v, %t", document, got, ok)
 	}
 	for _, bad := range []string{"", "log/", "log/a/b/c", want + "x", want + "+", want + "+0", want + "+17342", want + "+05", "base" + want[3:] + "+2", want[4:], strings.Replace(want, "0000017342", "17342", 1), strings.ToUpper(want)} {
 		if got, ok := ParseName(bad); ok {
-			t.Errorf("%q is %+v", bad, got)
+			t.Errorf("invalid name %q parsed as %+v", bad, got)
 		}
 	}
 }
@@ -229,7 +229,7 @@ func TestFullBackupHeader(t *testing.T) {
 	}
 }
 
-var rewrite = flag.Bool("rewrite", false, "write the golden files anew, with a format that is new")
+var rewrite = flag.Bool("rewrite", false, "rewrite the golden files (only for a new format)")
 
 // TestGolden checks that objects in every past and present format remain readable.
 func TestGolden(t *testing.T) {
@@ -282,7 +282,7 @@ func FuzzItems(f *testing.F) {
 		}
 		log, _, err := unpack(key, "a", b)
 		if err == nil && !bytes.Equal(log.Append(nil), about) {
-			t.Errorf("%x is %x again", about, log.Append(nil))
+			t.Errorf("%x was re-encoded as %x", about, log.Append(nil))
 		}
 	})
 }

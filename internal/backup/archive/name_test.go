@@ -32,7 +32,7 @@ func TestContainedInPacksMatchesDefinition(t *testing.T) {
 					p.FirstNumber() <= n.FirstNumber() && n.Number <= p.Number
 			})
 			if got != want {
-				t.Fatalf("Packed reports %v for %v among %v", got, n, names)
+				t.Fatalf("ContainedInPacks reports %v for %v among %v", got, n, names)
 			}
 		}
 	}

@@ -62,7 +62,7 @@ func TestRetentionRuleTimes(t *testing.T) {
 		var got []string
 		for _, h := range c.keep.RestorePoints(latest) {
 			if h != h.Next().Boundary() {
-				t.Errorf("%v is no boundary", h)
+				t.Errorf("%v is not a segment boundary", h)
 			}
 			got = append(got, h.Next().Time().Format("2006-01-02T15:04:05"))
 		}
@@ -95,10 +95,10 @@ func FuzzNotes(f *testing.F) {
 	f.Fuzz(func(t *testing.T, about []byte) {
 		o := note(t, about)
 		if s, err := o.Coverage(); err == nil && !bytes.Equal(AppendCoverage(nil, s), about) {
-			t.Errorf("%x is %v", about, s)
+			t.Errorf("%x does not round-trip: decoded as %v", about, s)
 		}
 		if k, err := o.RetentionRule(); err == nil && !bytes.Equal(k.Append(nil), about) {
-			t.Errorf("%x is %+v", about, k)
+			t.Errorf("%x does not round-trip: decoded as %+v", about, k)
 		}
 	})
 }

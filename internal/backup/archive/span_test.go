@@ -42,7 +42,7 @@ func TestSpans(t *testing.T) {
 			all, some1 = all && inA[h], some1 || inA[h]
 		}
 		if a.Contains(p) != all || p.From < p.End && a.Overlaps(p) != some1 {
-			t.Fatalf("%v has %v: %t, touches it: %t", a, p, a.Contains(p), a.Overlaps(p))
+			t.Fatalf("%v and %v: Contains = %t, Overlaps = %t", a, p, a.Contains(p), a.Overlaps(p))
 		}
 		for i := range a {
 			if a[i].From >= a[i].End || i > 0 && a[i].From <= a[i-1].End {
@@ -51,6 +51,6 @@ func TestSpans(t *testing.T) {
 		}
 	}
 	if (Spans{}).End() != 0 || AllTime.End() != causal.MaxHLC || !AllTime.Contains(Span{0, causal.MaxHLC}) || len(AllTime.Subtract(AllTime)) > 0 {
-		t.Error("nothing or everything is wrong")
+		t.Error("wrong result for empty Spans or AllTime")
 	}
 }

@@ -45,14 +45,14 @@ func TestChanges(t *testing.T) {
 	for since := range want {
 		got := changedValues(t, p, 1, since)
 		if slices.Sort(got); !slices.Equal(got, want[since:]) {
-			t.Errorf("behind second %d: %q, want %q", since, got, want[since:])
+			t.Errorf("after second %d: %q, want %q", since, got, want[since:])
 		}
 	}
 	if got := changedValues(t, p, 1, len(want)); len(got) > 0 {
-		t.Errorf("behind the last second: %q", got)
+		t.Errorf("after the last second: %q", got)
 	}
 	if got := changedValues(t, p, 9, 0); len(got) > 0 {
-		t.Errorf("of a node that has written nothing: %q", got)
+		t.Errorf("changes of a node without writes: %q", got)
 	}
 	stop := errors.New("enough")
 	if err := ForEachChange(t.Context(), p.Store(), key, [16]byte{1}, 7, 0,

@@ -56,14 +56,14 @@ func TestGaps(t *testing.T) {
 		lastGood int
 		earlier  bool
 	}{
-		"intact":            {func(archive.Name) bool { return false }, "", seconds, false},
-		"whole log":         {func(n archive.Name) bool { return n.Node[0] == 2 }, "log/02", 0, false},
-		"first process":     {func(n archive.Name) bool { return n.Process == 21 }, "oldest log segments", 0, false},
-		"last process":      {func(n archive.Name) bool { return n.Process == 22 }, "after 0000000000000015/0000000010", 10, true},
-		"end of a process":  {func(n archive.Name) bool { return n.Process == 21 && n.Number > 7 }, "before 0000000000000016", 7, false},
-		"start of the log":  {func(n archive.Name) bool { return n.End <= second(3) }, "log segments 1 to 3", 0, false},
-		"newest of a node":  {func(n archive.Name) bool { return n.Node[0] == 1 && n.Number > 35 }, "log/01", 35, true},
-		"end of a departed": {func(n archive.Name) bool { return n.Node[0] == 3 && n.End == second(30) }, "log/03", 29, true},
+		"intact":                       {func(archive.Name) bool { return false }, "", seconds, false},
+		"whole log":                    {func(n archive.Name) bool { return n.Node[0] == 2 }, "log/02", 0, false},
+		"first process":                {func(n archive.Name) bool { return n.Process == 21 }, "oldest log segments", 0, false},
+		"last process":                 {func(n archive.Name) bool { return n.Process == 22 }, "after 0000000000000015/0000000010", 10, true},
+		"end of a process":             {func(n archive.Name) bool { return n.Process == 21 && n.Number > 7 }, "before 0000000000000016", 7, false},
+		"start of the log":             {func(n archive.Name) bool { return n.End <= second(3) }, "log segments 1 to 3", 0, false},
+		"newest of a node":             {func(n archive.Name) bool { return n.Node[0] == 1 && n.Number > 35 }, "log/01", 35, true},
+		"end of a departed node's log": {func(n archive.Name) bool { return n.Node[0] == 3 && n.End == second(30) }, "log/03", 29, true},
 	} {
 		t.Run(name, func(t *testing.T) {
 			place := cluster(t, seconds, 20, 30)

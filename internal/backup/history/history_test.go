@@ -173,10 +173,10 @@ func TestCutContainsAllEarlierWrites(t *testing.T) {
 		}
 	}
 	if _, err := values(t, h, second(3), second(0)+1, second(0)); !errors.Is(err, ErrNotRestorable) {
-		t.Errorf("behind the frontier: %v", err)
+		t.Errorf("after the frontier: %v", err)
 	}
 	if _, err := values(t, h, second(1), second(0)-5, second(0)); !errors.Is(err, ErrNotRestorable) {
-		t.Errorf("a bucket that is older than the log, without a base: %v", err)
+		t.Errorf("a bucket that is older than the log, without a full backup: %v", err)
 	}
 }
 
@@ -230,10 +230,10 @@ func TestFrontierWaitsForMembers(t *testing.T) {
 		frontier int  // the frontier that node 2 reports
 		want     int
 	}{
-		"behind":          {all, true, 2, 3},
-		"silent":          {all, false, 2, 2},
-		"gone":            {left, true, 6, 7},
-		"too many to say": {nil, true, 2, 2},
+		"behind":         {all, true, 2, 3},
+		"silent":         {all, false, 2, 2},
+		"gone":           {left, true, 6, 7},
+		"no member list": {nil, true, 2, 2},
 	} {
 		place := memarchive.New()
 		a, b, third := &writer{t, place, 1, 11, 0, c.members}, &writer{t, place, 2, 22, 0, c.members}, &writer{t, place, 3, 33, 0, all}
@@ -253,9 +253,9 @@ func TestInexact(t *testing.T) {
 		covers []archive.Segment // segments that peers archived on behalf of process 33
 		want   map[int]int       // 0: exact
 	}{
-		"nobody knows":           {nil, map[int]int{1: 0, 2: 5, 4: 5, 5: 0, 6: 0}},
-		"the others have it":     {[]archive.Segment{segmentBetween(1, 2), segmentBetween(2, 3)}, map[int]int{1: 0, 2: 0, 3: 0, 4: 5, 5: 0}},
-		"it is covered by a gap": {[]archive.Segment{segmentBetween(1, 3)}, map[int]int{1: 0, 2: 5, 3: 0}},
+		"no peer archived the writes":         {nil, map[int]int{1: 0, 2: 5, 4: 5, 5: 0, 6: 0}},
+		"peers archived each second":          {[]archive.Segment{segmentBetween(1, 2), segmentBetween(2, 3)}, map[int]int{1: 0, 2: 0, 3: 0, 4: 5, 5: 0}},
+		"peers archived a two-second segment": {[]archive.Segment{segmentBetween(1, 3)}, map[int]int{1: 0, 2: 5, 3: 0}},
 	} {
 		place := memarchive.New()
 		a, b := &writer{t, place, 1, 11, 0, nil}, &writer{t, place, 2, 22, 0, nil}
@@ -286,7 +286,7 @@ func TestMetadataNames(t *testing.T) {
 	h, err := Read(t.Context(), s, key)
 	must(t, err)
 	if _, err := h.MetadataNames(t.Context(), second(1)); !errors.Is(err, store.ErrNotFound) {
-		t.Errorf("without any: %v", err)
+		t.Errorf("without metadata objects: %v", err)
 	}
 	for _, at := range []int{1, 4, 9} {
 		n := archive.MetadataName{At: second(at), Fingerprint: uint64(at)}
@@ -333,7 +333,7 @@ func TestObjectsWithEqualEnds(t *testing.T) {
 	}
 	for i, n := range h.logs {
 		if n.Number != uint64(i+1) {
-			t.Fatalf("object %d comes at %d", n.Number, i+1)
+			t.Fatalf("object %d is at position %d", n.Number, i+1)
 		}
 	}
 }

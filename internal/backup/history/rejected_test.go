@@ -84,7 +84,7 @@ func TestCutOmitsRejectedProposals(t *testing.T) {
 		"rejected part of a batch": {
 			log: states{first, put(proposal, 5, "batch"), rival, refuse(rival, 9)}, want: "first",
 		},
-		"the rejection has a dot below the floor": {base: first, log: states{proposal, refuse(first, 6)}, want: "first"},
+		"the rejection has a dot below the low watermark": {base: first, log: states{proposal, refuse(first, 6)}, want: "first"},
 		"the full backup has the proposal": {
 			base: put(none, 4, "proposal"), log: states{refuse(first, 9)}, want: "first",
 		},

@@ -99,7 +99,7 @@ func TestCopyRecordsCoverage(t *testing.T) {
 		return nil
 	})
 	if _, err := w.copyTo(to); err != nil || early.Load() > 0 || lengths.Load() == 0 {
-		t.Errorf("%d objects came where the log was said to be whole, and %d when half of it was there, %v", early.Load(), lengths.Load(), err)
+		t.Errorf("%d objects copied into a covered range (want 0), %d after half was covered (want > 0), error %v", early.Load(), lengths.Load(), err)
 	}
 }
 
@@ -115,7 +115,7 @@ func TestCopyIsComplete(t *testing.T) {
 	first, err := w.copyTo(to)
 	must(t, err)
 	if notes := slices.DeleteFunc(to.Names(), func(n string) bool { return !strings.Contains(n, archive.CoveragePrefix) }); len(notes) != 1 {
-		t.Errorf("while the archive may grow there are the notes %q", notes)
+		t.Errorf("coverage notes = %q, want exactly one", notes)
 	}
 	again, err := w.copyTo(to)
 	if err != nil || again.Objects != 0 || first.Objects != len(w.memory.Names())-1 || len(first.Skipped) > 0 ||
@@ -125,7 +125,7 @@ func TestCopyIsComplete(t *testing.T) {
 	to.remove(archive.MarkerName) // each marker has its own salt
 	w.memory.remove(archive.MarkerName)
 	if !maps.Equal(to.all(), w.memory.all()) {
-		t.Errorf("%d objects are %d in the copy", len(w.memory.Names()), len(to.Names()))
+		t.Errorf("the source (%d objects) differs from the copy (%d objects)", len(w.memory.Names()), len(to.Names()))
 	}
 }
 
@@ -159,7 +159,7 @@ func TestCopySkipsDamagedObjects(t *testing.T) {
 			}
 		}
 		if refused == 0 || refused > 8 {
-			t.Errorf("%d ticks are refused", refused)
+			t.Errorf("%d ticks are not restorable, want 1 to 8", refused)
 		}
 	}
 }
@@ -195,7 +195,7 @@ func TestCopyRestoresLostObjects(t *testing.T) {
 	after := w.restoreSampledTicks(first)
 	for i := range before {
 		if !maps.Equal(before[i], after[i]) {
-			t.Errorf("tick %d: %v, and it was %v", i, after[i], before[i])
+			t.Errorf("tick %d: %v, want %v", i, after[i], before[i])
 		}
 	}
 	if last := (len(after) - 3) / sampleInterval * sampleInterval; after[last] == nil {
@@ -208,7 +208,7 @@ func TestCopyToInvalidDestination(t *testing.T) {
 	full := newFaultyStore()
 	full.put("photo", []byte{})
 	if _, err := w.copyTo(full); err == nil || !strings.Contains(err.Error(), "photo") || len(full.Names()) != 1 {
-		t.Errorf("a place with other things: %v", err)
+		t.Errorf("a destination with unrelated objects: %v", err)
 	}
 	foreign := newFaultyStore()
 	object, size, err := archive.Key{9}.NewMarker(w)

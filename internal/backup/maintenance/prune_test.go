@@ -69,7 +69,7 @@ func compare(t *testing.T, what string, w retentionPolicy, before, after []map[s
 	t.Helper()
 	for i, was := range before {
 		if got := after[i]; !maps.Equal(got, was) && (got != nil || w.retains(len(before)-1, i)) {
-			t.Fatalf("%s: %+v: tick %d of %d gives %v, and gave %v", what, w, i, len(before)-1, got, was)
+			t.Fatalf("%s: %+v: tick %d of %d restores %v, want %v", what, w, i, len(before)-1, got, was)
 		}
 	}
 }
@@ -99,7 +99,7 @@ func TestPrunePreservesRetainedTimes(t *testing.T) {
 		for range 2 {
 			broken.changes, broken.crashAtChange = 0, 1+rng.IntN(all+1)
 			if _, err := prune(t.Context(), w.open(broken), wish.retention); !errors.Is(err, errCrashed) && broken.changes >= broken.crashAtChange {
-				t.Errorf("a prune that broke says %v", err)
+				t.Errorf("an interrupted prune returned %v, want errCrashed", err)
 			}
 			broken.crashAtChange = 0
 			compare(t, fmt.Sprintf("seed %d, broken", seed), wish, before, w.restoreSampledTicks(broken))
@@ -165,7 +165,7 @@ func TestPruneDeletesUnneededObjects(t *testing.T) {
 	// A few objects per node are kept to prove that none is missing, and the log is kept from the
 	// minimum low watermark of all full backups.
 	if len(idle) > 3*nodes {
-		t.Errorf("of %d objects no restore reads %d: %q", len(w.memory.Names()), len(idle), idle)
+		t.Errorf("%d objects remain, and %d are never read by a restore: %q", len(w.memory.Names()), len(idle), idle)
 	}
 }
 
@@ -175,7 +175,7 @@ func TestPruneSparesTheLastDay(t *testing.T) {
 		p, err := w.open(w.memory).PlanPrune(t.Context(), folder, retention)
 		must(t, err)
 		if len(p.UnneededLogs) == 0 || p.RetainedFrom != boundaryMinus(p.Latest, day) {
-			t.Errorf("%v: from %s on, %d objects of the log", retention, archive.FormatBoundary(p.RetainedFrom),
+			t.Errorf("%v: retained from %s, %d log objects to delete", retention, archive.FormatBoundary(p.RetainedFrom),
 				len(p.UnneededLogs))
 		}
 		for _, o := range slices.Concat(p.UnneededFullBackups, p.UnneededLogs, p.UnneededMetadata) {
@@ -222,11 +222,11 @@ func TestPruneKeepsNewestFullBackups(t *testing.T) {
 	}
 	p, err := prune(t.Context(), a, 0)
 	if err != nil || len(p.UnneededFullBackups) == 0 {
-		t.Errorf("%d bases are deleted, %v", len(p.UnneededFullBackups), err)
+		t.Errorf("%d full backups were deleted, %v", len(p.UnneededFullBackups), err)
 	}
 	for column := range numTokenRanges {
 		if !slices.Contains(w.memory.Names(), folder+"/"+newest[column].String()) {
-			t.Errorf("the newest base of column %d is gone: %s", column, newest[column])
+			t.Errorf("the newest full backup of token range %d was deleted: %s", column, newest[column])
 		}
 	}
 }
@@ -351,7 +351,7 @@ func TestPruneDeletesPackedOriginals(t *testing.T) {
 		}
 	}
 	if single == "" {
-		t.Fatalf("nothing that is in %s would be deleted", pack)
+		t.Fatalf("the plan deletes no original log object of pack %s", pack)
 	}
 	w.memory.Change(folder+"/"+pack.String(), func(b []byte) []byte { return b[:10] })
 	if after := unneeded(); slices.Contains(after, single) || slices.Contains(after, pack.String()) || len(after) == 0 {
@@ -404,7 +404,7 @@ func TestFindBackupUses(t *testing.T) {
 				}
 			}
 			if !maps.Equal(got, want) {
-				t.Fatalf("tick %d: bases %v, want %v", now, got, want)
+				t.Fatalf("tick %d: full backups %v, want %v", now, got, want)
 			}
 		}
 	}

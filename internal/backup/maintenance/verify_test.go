@@ -43,7 +43,7 @@ func TestVerifyReportsRestorableTimes(t *testing.T) {
 			}
 			for i, got := range w.restoreSampledTicks(w.memory) {
 				if i%sampleInterval == 0 && hasTime(r.Restorable, at(i)) != (got != nil) {
-					t.Errorf("seed %d, pruned %t, tick %d: %v, and it says %v", seed, pruned, i, got, r.Restorable)
+					t.Errorf("seed %d, pruned %t, tick %d: restored %v, but Verify reports %v as restorable", seed, pruned, i, got, r.Restorable)
 				}
 			}
 		}
@@ -74,7 +74,7 @@ func TestVerifyFindsMissingObjects(t *testing.T) {
 		}
 		for i, got := range w.restoreSampledTicks(m) {
 			if i%sampleInterval == 0 && hasTime(r.Restorable, at(i)) && !maps.Equal(got, before[i]) {
-				t.Errorf("seed %d, tick %d: %v, and it was %v", seed, i, got, before[i])
+				t.Errorf("seed %d, tick %d: %v, want %v", seed, i, got, before[i])
 			}
 			if hasTime(r.Problems[0].UnrestorableTimes, at(i)) {
 				lost++
@@ -122,17 +122,17 @@ func TestVerifyFindsDamage(t *testing.T) {
 				t.Fatalf("%s, head %t: %+v", kind, head, r.Problems)
 			}
 			if lost := len(r.Problems[0].UnrestorableTimes) > 0; lost != (kind != "/base/") {
-				t.Errorf("%s: lost are %v", kind, r.Problems[0].UnrestorableTimes)
+				t.Errorf("%s: unrestorable times = %v", kind, r.Problems[0].UnrestorableTimes)
 			}
 			heads, err := w.open(m).Verify(t.Context(), folder, 0)
 			must(t, err)
 			if found := len(heads.Problems) > 0; found != (head || kind == "/cluster/") {
-				t.Errorf("%s, head %t: without a look at the data: %+v", kind, head, heads.Problems)
+				t.Errorf("%s, head %t: verifying only headers: %+v", kind, head, heads.Problems)
 			}
 			m.remove(name) // a restore aborts on a damaged object
 			for i, got := range w.restoreSampledTicks(m) {
 				if i%sampleInterval == 0 && hasTime(r.Restorable, at(i)) && !maps.Equal(got, before[i]) {
-					t.Errorf("%s, tick %d: %v, and it was %v", kind, i, got, before[i])
+					t.Errorf("%s, tick %d: %v, want %v", kind, i, got, before[i])
 				}
 			}
 		}

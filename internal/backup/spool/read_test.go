@@ -22,7 +22,7 @@ func wantFiles(t *testing.T, what string, files []File, whole bool, first, last 
 	t.Helper()
 	got := numbersOf(files)
 	if len(got) != int(last-first+1) || got[0] != first || got[len(got)-1] != last || whole != wantWhole {
-		t.Errorf("%s: files %v, whole %t; want %d to %d, %t", what, got, whole, first, last, wantWhole)
+		t.Errorf("%s: files %v, complete %t; want %d to %d, %t", what, got, whole, first, last, wantWhole)
 	}
 }
 
@@ -37,9 +37,9 @@ func TestReadersDetectRemovedFiles(t *testing.T) {
 	files, whole := s.FilesFromNumber(3)
 	wantFiles(t, "from 3", files, whole, 3, 5, true)
 	files, whole = s.FilesFromNumberOrSince(0, boundary(1))
-	wantFiles(t, "behind second 1", files, whole, 2, 5, true)
+	wantFiles(t, "after second 1", files, whole, 2, 5, true)
 	files, whole = s.FilesFromNumberOrSince(3, boundary(4))
-	wantFiles(t, "from 3, or behind second 4", files, whole, 3, 5, true)
+	wantFiles(t, "from 3, or after second 4", files, whole, 3, 5, true)
 	if s.NextFileNumber() != 6 {
 		t.Errorf("the next file is %d", s.NextFileNumber())
 	}
@@ -50,9 +50,9 @@ func TestReadersDetectRemovedFiles(t *testing.T) {
 	files, whole = s.FilesFromNumber(2)
 	wantFiles(t, "from 2, without 1 and 2", files, whole, 3, 5, false)
 	files, whole = s.FilesFromNumberOrSince(0, boundary(2))
-	wantFiles(t, "behind second 2, without it", files, whole, 3, 5, true)
+	wantFiles(t, "after second 2, without it", files, whole, 3, 5, true)
 	files, whole = s.FilesFromNumberOrSince(0, boundary(1))
-	wantFiles(t, "behind second 1, without second 2", files, whole, 3, 5, false)
+	wantFiles(t, "after second 1, without second 2", files, whole, 3, 5, false)
 }
 
 func TestSingleBlocks(t *testing.T) {
@@ -91,7 +91,7 @@ func TestSingleBlocks(t *testing.T) {
 	}
 	must(t, s.MarkArchived([]File{f}, f.End.Time().Add(2*time.Hour)))
 	if _, err := s.ReadBlock(f, 0); err == nil {
-		t.Error("a file that is gone was read")
+		t.Error("reading a deleted file succeeded")
 	}
 }
 
@@ -107,14 +107,14 @@ func TestReadAfterRestart(t *testing.T) {
 	}
 	_, whole := s.FilesFromNumberOrSince(0, boundary(0))
 	if !whole {
-		t.Error("nothing was removed yet")
+		t.Error("the result is incomplete although no file was removed")
 	}
 	must(t, s.MarkArchived(s.Pending()[:100], boundary(50).Time().Add(time.Hour+time.Millisecond)))
 
 	again := open(t, fs)
 	again.SetMaxPriorDeletedEnd(boundary(200))
 	files, whole := again.FilesFromNumberOrSince(0, boundary(50))
-	wantFiles(t, "from where the slices begin", files, whole, 51, 200, false)
+	wantFiles(t, "from the oldest remaining segment", files, whole, 51, 200, false)
 	files, whole = again.FilesFromNumberOrSince(0, boundary(51+60)+1)
 	wantFiles(t, "a minute later", files, whole, 112, 200, true)
 
@@ -123,7 +123,7 @@ func TestReadAfterRestart(t *testing.T) {
 	empty.SetMaxPriorDeletedEnd(boundary(200))
 	for at, want := range map[int]bool{199: false, 200: true} {
 		if _, whole := empty.FilesFromNumberOrSince(0, boundary(at)); whole != want {
-			t.Errorf("behind second %d nothing is missing: %t", at, whole)
+			t.Errorf("after second %d: complete = %t", at, whole)
 		}
 	}
 }

@@ -116,7 +116,7 @@ func TestPendingAndRetainedFiles(t *testing.T) {
 	must(t, s.MarkArchived(all[:2], boundary(2).Time()))
 	for range 2 { // the second iteration uses a reopened spool
 		if got := s.check(t); !slices.Equal(got, []int{3, 4, 5}) {
-			t.Errorf("%v wait", got)
+			t.Errorf("pending seconds = %v, want [3 4 5]", got)
 		}
 		if got := s.FilesSince(boundary(1)); len(got) != 4 || got[0].End != boundary(2) {
 			t.Errorf("since the first second: %+v", got)
@@ -133,7 +133,7 @@ func TestPendingAndRetainedFiles(t *testing.T) {
 	}
 	_, _, blocks := s.LogObjectContents(archive.LogHeader{}, all[:1])
 	if _, err := io.ReadAll(io.NewSectionReader(blocks, 0, math.MaxInt64)); err == nil {
-		t.Error("a file that is gone was read")
+		t.Error("reading a deleted file succeeded")
 	}
 }
 
@@ -149,7 +149,7 @@ func TestFullSpool(t *testing.T) {
 		}
 	}
 	if s.PendingBytes() != full.Pending {
-		t.Errorf("%d bytes wait", s.PendingBytes())
+		t.Errorf("%d bytes are pending", s.PendingBytes())
 	}
 	if full.Pending < 100 || n < 2 || len(s.check(t)) != n-1 {
 		t.Errorf("%v after %d", full, n)
@@ -227,7 +227,7 @@ func testCrashes(t *testing.T, maxFile int64) {
 		}
 		for _, n := range written {
 			if n > 1 && !slices.Contains(got, n) {
-				t.Errorf("operation %d: second %d was written, and %v are there", at, n, got)
+				t.Errorf("operation %d: second %d was written, but only %v survived", at, n, got)
 			}
 		}
 		if _, err := after.writeSecond(9); err != nil {
@@ -262,7 +262,7 @@ func TestDamagedFiles(t *testing.T) {
 				t.Errorf("byte %d: %v", i, err)
 			}
 			if _, err := mem.Stat(path + quarantineSuffix); err != nil {
-				t.Errorf("byte %d: it was not set aside: %v", i, err)
+				t.Errorf("byte %d: the file was not quarantined: %v", i, err)
 			}
 		}
 	}

@@ -120,7 +120,7 @@ func TestObjects(t *testing.T) {
 			{"none/", "", nil},
 		} {
 			if got := names(t, s, c.prefix, c.after); !slices.Equal(got, c.want) {
-				t.Errorf("%q behind %q: %q, want %q", c.prefix, c.after, got, c.want)
+				t.Errorf("prefix %q after %q: %q, want %q", c.prefix, c.after, got, c.want)
 			}
 		}
 		create(t, s, "digits", "0123456789")
@@ -165,13 +165,13 @@ func (b *failingReader) Read(p []byte) (int, error) {
 func TestCreateIsAtomic(t *testing.T) {
 	forEachBackend(t, func(t *testing.T, s *Store) {
 		if err := s.Create(t.Context(), "log/half", &failingReader{100}, 200); err == nil {
-			t.Error("an object of which half was missing was written")
+			t.Error("Create succeeded although the source failed halfway")
 		}
 		if err := s.Create(t.Context(), "log/short", strings.NewReader("abc"), 5); err == nil {
-			t.Error("an object that is shorter than was said was written")
+			t.Error("Create succeeded although the source was shorter than the given size")
 		}
 		if got := names(t, s, "", ""); len(got) > 0 {
-			t.Errorf("there are %q", got)
+			t.Errorf("listed %q", got)
 		}
 	})
 }
@@ -188,7 +188,7 @@ func TestMissingDirectory(t *testing.T) {
 		}
 	}
 	if _, err := os.Stat(root); !errors.Is(err, fs.ErrNotExist) {
-		t.Errorf("it was made: %v", err)
+		t.Errorf("the missing directory was created: %v", err)
 	}
 }
 
@@ -200,11 +200,11 @@ func TestTemporaryFilesAreNotListed(t *testing.T) {
 		t.Fatal(err)
 	}
 	if got := names(t, s, "", ""); !slices.Equal(got, []string{"log/1"}) {
-		t.Errorf("there are %q", got)
+		t.Errorf("listed %q", got)
 	}
 	create(t, s, "log/2", "log/2")
 	if got := read(t, s, "log/2", 0, 10); got != "log/2" {
-		t.Errorf("the next try wrote %q", got)
+		t.Errorf("the retry wrote %q", got)
 	}
 }
 
@@ -235,7 +235,7 @@ func TestS3Errors(t *testing.T) {
 				t.Errorf("%s, %s: %v", what, c.code, err)
 			}
 			if err != nil && (!strings.Contains(err.Error(), "s3://vault/cluster/one") || strings.Contains(err.Error(), "secret")) {
-				t.Errorf("%s, %s says %q", what, c.code, err)
+				t.Errorf("%s, %s: error %q must contain the location but no secret", what, c.code, err)
 			}
 		}
 	}
@@ -303,7 +303,7 @@ func TestAddresses(t *testing.T) {
 		}
 	}
 	if _, err := Open("/a", Options{ObjectLockDuration: time.Hour}); err == nil {
-		t.Error("a directory that locks")
+		t.Error("Open accepted object locking for a directory")
 	}
 	if err := open(t, t.TempDir(), Options{}).Lock(context.Background(), "a", time.Now()); !errors.Is(err, errors.ErrUnsupported) {
 		t.Errorf("lock: %v", err)

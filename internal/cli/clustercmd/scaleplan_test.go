@@ -90,18 +90,18 @@ func TestScalingSteps(t *testing.T) {
 		"nothing to do": {scaleFixture{members: three}, "s=3", "done", nil},
 		"grow":          {scaleFixture{members: three, nonmembers: "s-3 s-4"}, "s=5", "+s-3 +s-4", nil},
 		"shrink":        {scaleFixture{members: six}, "s=4", "-s-4 -s-5", nil},
-		"both in one move": {
+		"grow and shrink in one rebalance": {
 			scaleFixture{members: three + " a-0 a-1", nonmembers: "s-3"}, "s=4 a=1", "-a-1 +s-3", nil,
 		},
-		"one was taken out":     {scaleFixture{members: "s-0 s-2 s-3 s-4", nonmembers: "s-1"}, "s=4", "-s-4 +s-1", nil},
-		"others stay out of it": {scaleFixture{members: "n1 n2 s-0 s-1"}, "s=1", "-s-1", nil},
+		"gap in the node numbers":         {scaleFixture{members: "s-0 s-2 s-3 s-4", nonmembers: "s-1"}, "s=4", "-s-4 +s-1", nil},
+		"nodes outside the sets are kept": {scaleFixture{members: "n1 n2 s-0 s-1"}, "s=1", "-s-1", nil},
 		"not started yet": {
 			scaleFixture{members: three, nonmembers: "s-3"}, "s=5", "wait: have not started yet: s-4", nil,
 		},
-		"hands over": {
+		"handoff in progress": {
 			scaleFixture{members: three, departingNodes: "s-3"}, "s=3", "wait: s-3 to hand off all data", nil,
 		},
-		"hands over, and is back": {
+		"departing node is needed again": {
 			scaleFixture{members: three, departingNodes: "s-3", nonmembers: "s-4"}, "s=5", "wait: s-3 to hand off all data", nil,
 		},
 		"staged before": {
@@ -112,26 +112,26 @@ func TestScalingSteps(t *testing.T) {
 			members: three, nonmembers: "s-3 s-4", staged: []client.RingChange{join("s-3"), join("s-4")},
 		}, "s=4",
 			"(+s-3) withdraw s-4", nil},
-		"staged for nothing": {
+		"unneeded staged change": {
 			scaleFixture{members: three, staged: []client.RingChange{leave("s-2")}}, "s=3", "withdraw s-2", nil,
 		},
-		"somebody's changes": {
+		"operator staged a weight change": {
 			scaleFixture{members: three, staged: []client.RingChange{{Kind: client.WeighNode, Node: "s-1", Weight: 2}}},
 			"s=3", "starling cluster unstage", client.ErrRingChange,
 		},
-		"another's node": {
+		"operator staged a join": {
 			scaleFixture{members: three, staged: []client.RingChange{join("n9")}}, "s=3",
 			"n9 joins", client.ErrRingChange,
 		},
-		"its own move": {
+		"scaling rebalance in progress": {
 			scaleFixture{members: six, rebalance: &client.RingEvent{Kind: client.MoveBegun, Added: []string{"s-5"}}},
 			"s=6", "wait: in progress", nil,
 		},
-		"its move to another count": {scaleFixture{
+		"rebalance to another node count": {scaleFixture{
 			members: six, rebalance: &client.RingEvent{Kind: client.MoveBegun, Added: []string{"s-5"}},
 		}, "s=3",
 			"wait: in progress", nil},
-		"another's move": {
+		"unrelated rebalance in progress": {
 			scaleFixture{members: six, rebalance: &client.RingEvent{Kind: client.MoveBegun, Added: []string{"n9"}}},
 			"s=6", "starling cluster abort", client.ErrRingChange,
 		},
@@ -148,9 +148,9 @@ func TestScalingSteps(t *testing.T) {
 			scaleFixture{members: three}, "s=2", "only 2 nodes would remain, but bucket default needs 3",
 			client.ErrRingChange,
 		},
-		"nobody's name":     {scaleFixture{members: three}, "x=3", "no node is named x-0", client.ErrUnknownNode},
+		"unknown set name":  {scaleFixture{members: three}, "x=3", "no node is named x-0", client.ErrUnknownNode},
 		"a set that is new": {scaleFixture{members: three}, "s=3 x=2", "wait: have not started yet: x-0, x-1", nil},
-		"a dead one": {
+		"dead node must leave": {
 			scaleFixture{members: six, dead: "s-5"}, "s=5", "starling cluster remove s-5", client.ErrRingChange,
 		},
 	} {

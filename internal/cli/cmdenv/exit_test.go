@@ -53,7 +53,7 @@ func TestReasonsAreDocumented(t *testing.T) {
 		}
 		code, is := documented[reason]
 		if got := ExitCode(&client.Error{Reason: reason}); !is || got != code {
-			t.Errorf("%s leads to exit code %d, and its row says %d (%t)", reason, got, code, is)
+			t.Errorf("%s leads to exit code %d, but the docs list %d (documented: %t)", reason, got, code, is)
 		}
 	}
 	if got := ExitCode(&client.Error{Reason: "ARCHIVE", Code: codes.NotFound}); got != ExitNotFound {

@@ -28,7 +28,7 @@ func TestDevPortsInUse(t *testing.T) {
 	for _, network := range []string{"tcp", "udp"} {
 		closer, err := listen(network, p.addr(0, gossipPortOffset))
 		if err != nil {
-			t.Skip("somebody else was quicker: ", err)
+			t.Skip("another process took the port: ", err)
 		}
 		if p.checkFree(1) == nil {
 			t.Errorf("%s: a port that is taken counts as free", network)

@@ -35,7 +35,7 @@ func TestUnknownCounterValue(t *testing.T) {
 		}
 		if got := out.String(); !strings.Contains(got, c.want) || c.want == "" && got != "" ||
 			c.notes != (errs.Len() > 0) {
-			t.Errorf("it shows %q and notes %q, want %q", got, errs.String(), c.want)
+			t.Errorf("stdout = %q, stderr = %q, want %q", got, errs.String(), c.want)
 		}
 	}
 }

@@ -21,13 +21,13 @@ func TestKillPolicy(t *testing.T) {
 		w.extendDeadlines(deadlines{sigtermAt: 10, sigkillAt: 14})
 	}
 	if w.extendDeadlines(deadlines{sigtermAt: 100, sigkillAt: 140}); w.sigkillAt != 14 {
-		t.Error("a command that was asked to end may go on")
+		t.Error("the SIGKILL deadline was extended after SIGTERM")
 	}
 	w = killPolicy{deadlines: deadlines{sigtermAt: 10, sigkillAt: 14}}
 	if w.extendDeadlines(deadlines{sigtermAt: 20, sigkillAt: 24}); w.sigkillAt != 24 {
-		t.Error("a renewal does not count")
+		t.Error("a renewal did not extend the SIGKILL deadline")
 	}
 	if sig, _ := w.dueSignal(30); sig != syscall.SIGKILL {
-		t.Errorf("much too late there is signal %v", sig)
+		t.Errorf("signal after both deadlines = %v, want SIGKILL", sig)
 	}
 }

@@ -31,7 +31,7 @@ func TestJSONFieldLists(t *testing.T) {
 		}
 		for f := range of.Fields() {
 			if f.IsExported() && !found[f.Name] && !slices.Contains(without, of.String()+"."+f.Name) {
-				t.Errorf("field %s of %v is not in its form", f.Name, of)
+				t.Errorf("field %s of %v is not listed in jsonFieldsByType", f.Name, of)
 			}
 		}
 	}

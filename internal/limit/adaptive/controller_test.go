@@ -68,7 +68,7 @@ func TestLimitPreservesThroughputAndLatency(t *testing.T) {
 	}{
 		{"small", server{5 * time.Millisecond, 400}},
 		{"medium", server{2 * time.Millisecond, 5000}},
-		{"far apart", server{200 * time.Millisecond, 2000}},
+		{"high latency", server{200 * time.Millisecond, 2000}},
 	} {
 		c, now := newTestController()
 		run(c, now, test.s, 20, 20*time.Second) // establish the baseline latency
@@ -91,7 +91,7 @@ func TestLimitGrowsWithDemand(t *testing.T) {
 	c, now := newTestController()
 	fast := server{10 * time.Millisecond, 200_000}
 	if run(c, now, fast, 1000, 5*time.Second); c.Limit() != testInitialLimit {
-		t.Errorf("the limit is %d though it was never in the way", c.Limit())
+		t.Errorf("the limit is %d although it was never reached", c.Limit())
 	}
 	if done, _ := run(c, now, fast, 50_000, 6*time.Second); done < 49_000 || c.Limit() < 500 || c.Limit() > 2048 {
 		t.Errorf("%.0f a second at a limit of %d", done, c.Limit())
@@ -117,7 +117,7 @@ func TestFastFailuresAreIgnored(t *testing.T) {
 		c.Release(*now, 10*time.Millisecond, place, Failed)
 	}
 	if c.baseline != 0 || c.Limit() != testInitialLimit {
-		t.Errorf("calm %v, limit %d after refusals alone", c.baseline, c.Limit())
+		t.Errorf("baseline %v, limit %d after only fast failures", c.baseline, c.Limit())
 	}
 }
 
@@ -145,7 +145,7 @@ func TestHungRequestsDoNotThrottleFastOnes(t *testing.T) {
 		c.Release(*now, permitTTL, hanging, Expired)
 	}
 	if c.Limit() < testInitialLimit {
-		t.Errorf("the limit is %d though all that was answered was quick", c.Limit())
+		t.Errorf("the limit is %d although all completed requests were fast", c.Limit())
 	}
 }
 
@@ -167,7 +167,7 @@ func TestLimitDropsWhenAllRequestsExpire(t *testing.T) {
 		}
 	}
 	if c.Limit() != testMinLimit {
-		t.Errorf("the limit is %d though nothing was answered", c.Limit())
+		t.Errorf("the limit is %d although all requests expired", c.Limit())
 	}
 }
 
@@ -180,7 +180,7 @@ func TestIsolatedSlowRequestsKeepLimit(t *testing.T) {
 		c.Release(*now, 400*time.Millisecond, place, Done)
 	}
 	if c.Limit() != testInitialLimit {
-		t.Errorf("the limit is %d after lone slow pieces of work", c.Limit())
+		t.Errorf("the limit is %d after isolated slow requests", c.Limit())
 	}
 }
 
@@ -210,7 +210,7 @@ func TestFastPathDoesNotSetBaseline(t *testing.T) {
 		c.Release(*now, far, place, Done)
 	}
 	if c.baseline != far {
-		t.Errorf("calm is %v, want %v", c.baseline, far)
+		t.Errorf("baseline = %v, want %v", c.baseline, far)
 	}
 	if c.Limit() < testInitialLimit {
 		t.Errorf("the limit has fallen to %d", c.Limit())

@@ -28,7 +28,7 @@ func TestLimiterRejectsWhenSaturated(t *testing.T) {
 	g, first, _ := saturatedLimiter(t)
 	var full *LimitExceededError
 	if _, err := g.TryAcquire(); !errors.As(err, &full) || full.Limit != 2 || g.Limit() != 2 {
-		t.Fatalf("a third: %v", err)
+		t.Fatalf("third TryAcquire: %v", err)
 	}
 	for range 2 {
 		first.End(Done)
@@ -37,7 +37,7 @@ func TestLimiterRejectsWhenSaturated(t *testing.T) {
 		t.Fatal(err)
 	}
 	if _, err := g.TryAcquire(); err == nil {
-		t.Fatal("ending work twice made room for two")
+		t.Fatal("ending a permit twice freed two slots")
 	}
 }
 
@@ -89,7 +89,7 @@ func TestWaiterOrder(t *testing.T) {
 		first.End(Done)
 		for _, want := range []int{3, 4, 5, 2, 6, 7, 1, 0} {
 			if got := <-order; got != want {
-				t.Errorf("%d went, want %d", got, want)
+				t.Errorf("waiter %d was admitted, want %d", got, want)
 			}
 		}
 		second.End(Done)
@@ -110,7 +110,7 @@ func TestAcquireStopsWaiting(t *testing.T) {
 		first.End(Done)
 		second.End(Done)
 		if len(g.waiters) != 0 || g.controller.InFlight() != 0 {
-			t.Errorf("%d wait and %d are under way at the end", len(g.waiters), g.controller.InFlight())
+			t.Errorf("%d waiters and %d requests in flight at the end", len(g.waiters), g.controller.InFlight())
 		}
 	})
 }
@@ -125,7 +125,7 @@ func TestWaitersAreBounded(t *testing.T) {
 		for range maxWaiters + 1 {
 			go func() {
 				if _, err := g.Acquire(ctx); err == nil {
-					t.Error("there was room")
+					t.Error("Acquire succeeded on a saturated limiter")
 				}
 				refused <- time.Since(begun)
 			}()
@@ -156,7 +156,7 @@ func TestHungRequestsExpire(t *testing.T) {
 			p.End(Done)
 		}
 		if g.controller.InFlight() != 0 {
-			t.Errorf("%d are under way at the end", g.controller.InFlight())
+			t.Errorf("%d requests in flight at the end", g.controller.InFlight())
 		}
 	})
 }

@@ -18,7 +18,7 @@ func TestLatencyBuckets(t *testing.T) {
 			t.Fatalf("%v is counted in slot %d, which ends with %v", took, slot, end)
 		}
 		if slot < last {
-			t.Fatalf("%v is counted before what is less", took)
+			t.Fatalf("%v is in a lower bucket than a shorter latency", took)
 		}
 		last = slot
 	}
@@ -54,7 +54,7 @@ func TestClientLatencyThrottlesRepair(t *testing.T) {
 				t.Error(err)
 			}
 			if !b.repairRan.Swap(false) { // reset, so that the next second counts as idle
-				t.Error("nothing shows that something is repaired")
+				t.Error("WaitForThrottle did not set repairRan")
 			}
 			return time.Since(began)
 		}
@@ -64,12 +64,12 @@ func TestClientLatencyThrottlesRepair(t *testing.T) {
 				t.Errorf("%s: %v, want about %v", what, got, want)
 			}
 		}
-		about("nobody there", waited(1<<30), 0)
+		about("no clients", waited(1<<30), 0)
 		second(200, usually, 1, false)
 		if usual := b.throttle.baseline; usual < usually || usual > 13*time.Millisecond {
-			t.Errorf("usual are %v", usual)
+			t.Errorf("baseline = %v", usual)
 		}
-		about("a 16th", waited(4<<20), 4*time.Second)
+		about("1/16 of the maximum rate", waited(4<<20), 4*time.Second)
 		usual := b.throttle.baseline
 		second(200, usually, 5, true) // more than 1% are slow, which raises p99
 		about("slow", waited(4<<20), 8*time.Second)
@@ -79,18 +79,18 @@ func TestClientLatencyThrottlesRepair(t *testing.T) {
 		second(200, usually, 5, true)
 		second(200, usually, 5, true)
 		if b.throttle.baseline != usual {
-			t.Error("what was slow meanwhile became usual")
+			t.Error("latency during repair changed the baseline")
 		}
 		about("slow for three seconds", waited(4<<20), 32*time.Second)
 		second(200, usually, 1, true)
 		about("no longer slow", waited(4<<20), 32*time.Second*4/5)
 
 		if _, slow := b.OnPeerRead(); slow {
-			t.Error("it is slow still")
+			t.Error("clients are still reported as slow")
 		}
 		second(200, 2*usually, 0, false)
 		if b.throttle.baseline != usual {
-			t.Error("what was slow while another node compared became usual")
+			t.Error("latency during a peer's anti-entropy session changed the baseline")
 		}
 		second(200, usually, 0, false)
 		b.ReportPeerClientsSlow()
@@ -101,10 +101,10 @@ func TestClientLatencyThrottlesRepair(t *testing.T) {
 			second(10, usually, 1, true)
 		}
 		if b.clientsSlow.Load() {
-			t.Error("few requests are told of too soon")
+			t.Error("clients were reported as slow after too few requests")
 		}
 		if second(10, usually, 1, true); !b.clientsSlow.Load() {
-			t.Error("few requests are never told of")
+			t.Error("slow clients were not reported at a low request rate")
 		}
 		ctx, cancel := context.WithCancel(t.Context())
 		cancel()
@@ -114,7 +114,7 @@ func TestClientLatencyThrottlesRepair(t *testing.T) {
 		for range maxSampleTicks {
 			second(1, usually, 0, true)
 		}
-		about("nobody there any more", waited(1<<30), 0)
+		about("clients have gone idle", waited(1<<30), 0)
 	})
 }
 
@@ -142,7 +142,7 @@ func TestYieldReleasesSessionSlot(t *testing.T) {
 		time.Sleep(2 * time.Minute)
 		synctest.Wait()
 		if len(let) > 0 {
-			t.Error("two are at work at once")
+			t.Error("Yield returned while another session held the slot")
 		}
 		other.Release()
 		if err := <-let; err != nil || b.ThrottledTime() != time.Minute || len(b.antiEntropySem) != 1 {
@@ -151,12 +151,12 @@ func TestYieldReleasesSessionSlot(t *testing.T) {
 		ctx, cancel := context.WithTimeout(t.Context(), time.Second)
 		defer cancel()
 		if err := patient.Yield(ctx, 1<<10); err == nil || len(b.antiEntropySem) != 0 {
-			t.Errorf("it ended with %v, and %d turns are taken", err, len(b.antiEntropySem))
+			t.Errorf("Yield returned %v with %d slots held, want an error and 0", err, len(b.antiEntropySem))
 		}
 		other = take()
 		patient.Release()
 		if len(b.antiEntropySem) != 1 {
-			t.Error("one took the turn of another away")
+			t.Error("Release freed another session's slot")
 		}
 		other.Release()
 	})

@@ -21,11 +21,11 @@ func TestRamp(t *testing.T) {
 		}
 		before := g
 		if g.maybeAdjust(now.Add(rampInterval - 1)); g != before {
-			t.Fatalf("%d: shifted before its time", i)
+			t.Fatalf("%d: the rate changed before the interval ended", i)
 		}
 		now = now.Add(rampInterval)
 		if g.maybeAdjust(now); g != (slowStart{doublings: step.gear, intervalStart: now}) {
-			t.Errorf("%d: %+v, want gear %d", i, g, step.gear)
+			t.Errorf("%d: %+v, want %d doublings", i, g, step.gear)
 		}
 	}
 	for range 100 {
@@ -33,7 +33,7 @@ func TestRamp(t *testing.T) {
 		g.maybeAdjust(now)
 	}
 	if g.doublings != maxDoublings {
-		t.Errorf("in the end gear %d", g.doublings)
+		t.Errorf("final doublings = %d, want maxDoublings", g.doublings)
 	}
 }
 
@@ -49,7 +49,7 @@ func TestSourceLoadLimitsStreamRate(t *testing.T) {
 				t.Error(err)
 			}
 			if p.NoClients() != alone || p.byteLimiter.Limit() != bytes || p.requestLimiter.Limit() != steps {
-				t.Errorf("%s: alone %t, %v bytes and %v steps a second",
+				t.Errorf("%s: NoClients = %t, %v bytes/s, %v requests/s",
 					when, p.NoClients(), p.byteLimiter.Limit(), p.requestLimiter.Limit())
 			}
 		}
@@ -64,7 +64,7 @@ func TestSourceLoadLimitsStreamRate(t *testing.T) {
 		p.ObserveSource(true, false)
 		time.Sleep(rampInterval)
 		p.ObserveSource(true, false)
-		expect("they don't wait too long", false, 2*initialByteRate, 2*initialRequestCostRate)
+		expect("client latency is acceptable", false, 2*initialByteRate, 2*initialRequestCostRate)
 		for range 9 {
 			time.Sleep(rampInterval)
 			p.ObserveSource(true, false)
@@ -86,7 +86,7 @@ func TestResumedStreamKeepsRate(t *testing.T) {
 			p.slowStart = slowStart{doublings: 3, intervalStart: time.Now()}
 			time.Sleep(c.after)
 			if p.Begin(); p.slowStart.doublings != c.gear || p.sourceReplied != (c.gear > 0) {
-				t.Errorf("%v after another pull: gear %d, want %d", c.after, p.slowStart.doublings, c.gear)
+				t.Errorf("%v after another stream: %d doublings, want %d", c.after, p.slowStart.doublings, c.gear)
 			}
 		}
 	})

@@ -35,35 +35,35 @@ func TestThrottle(t *testing.T) {
 		seen     []observed
 		want     float64
 	}{
-		"nothing seen":                        {want: 256},
-		"nobody there":                        {seen: repeat(9, observed{0, 0, true}), want: 256},
-		"quiet":                               {seen: one(usual), want: 16},
-		"as usual":                            {seen: one(usual, observed{10, 100, false}), want: 20},
-		"just so":                             {seen: one(usual, observed{15, 100, false}), want: 20},
-		"slow":                                {seen: one(usual, observed{16, 100, false}), want: 8},
-		"slow, and then not":                  {seen: one(usual, observed{16, 100, false}, observed{14, 100, false}), want: 10},
-		"slow, and then nobody":               {seen: one(usual, observed{21, 100, false}, observed{0, 0, false}), want: 256},
-		"slow, and then nothing to repair":    {seen: one(usual, observed{21, 100, false}, usual), want: 16},
-		"slow, and nothing to repair":         {seen: one(usual, observed{21, 100, true}), want: 16},
-		"clients come back":                   {seen: one(usual, observed{0, 0, false}, observed{10, 100, false}), want: 16},
-		"and are slow":                        {seen: one(usual, observed{0, 0, false}, observed{21, 100, false}), want: 16},
-		"as usual for long":                   {seen: after(one(usual), repeat(99, observed{10, 100, false})), want: 256},
-		"slow for long":                       {seen: after(one(usual), repeat(99, observed{21, 100, false})), want: 1},
-		"too few to tell":                     {seen: one(usual, observed{900, 19, false}), want: 256},
-		"nothing usual is known":              {seen: one(observed{900, 100, false}), want: 16},
-		"a smaller bound":                     {slowdown: 1.5, seen: one(usual, observed{13, 100, false}), want: 8},
-		"no bound":                            {slowdown: -1, seen: one(usual, observed{900, 100, false}), want: 256},
-		"too little to notice":                {seen: one(observed{0.4, 100, true}, observed{0.99, 100, false}), want: 20},
-		"a slow moment is no measure":         {seen: after(repeat(10, usual), one(observed{100, 100, true}, observed{40, 100, false})), want: 8},
-		"slow by itself becomes usual":        {seen: after(repeat(10, usual), repeat(20, observed{100, 100, true}), one(observed{100, 100, false})), want: 20},
-		"not so soon":                         {seen: after(repeat(10, usual), repeat(3, observed{100, 100, true}), one(observed{100, 100, false})), want: 8},
-		"what is slow by repair is no usual":  {seen: after(repeat(10, usual), repeat(99, observed{100, 100, false})), want: 1},
-		"quicker becomes usual":               {seen: after(repeat(10, observed{100, 100, true}), repeat(20, usual), one(observed{45, 100, false})), want: 8},
-		"quicker while repairing is no usual": {seen: after(repeat(10, observed{100, 100, true}), repeat(40, observed{10, 100, false}), one(observed{150, 100, false})), want: 256},
-		"never quiet: the first gentle ones":  {seen: after(repeat(2, observed{10, 100, false}), one(observed{21, 100, false})), want: 10},
-		"never quiet: not those after":        {seen: after(repeat(2, observed{10, 100, false}), repeat(40, observed{14, 100, false})), want: 256},
-		"quiet at last":                       {seen: one(observed{90, 100, false}, observed{90, 100, false}, usual, observed{21, 100, false}), want: 8},
-		"a time without requests is no usual": {seen: after(repeat(3, usual), repeat(50, observed{0, 0, true}), one(usual, observed{21, 100, false})), want: 8},
+		"no samples":                        {want: 256},
+		"no clients":                        {seen: repeat(9, observed{0, 0, true}), want: 256},
+		"repair idle":                       {seen: one(usual), want: 16},
+		"normal latency":                    {seen: one(usual, observed{10, 100, false}), want: 20},
+		"at the threshold":                  {seen: one(usual, observed{15, 100, false}), want: 20},
+		"slow":                              {seen: one(usual, observed{16, 100, false}), want: 8},
+		"slow, and then not":                {seen: one(usual, observed{16, 100, false}, observed{14, 100, false}), want: 10},
+		"slow, then no clients":             {seen: one(usual, observed{21, 100, false}, observed{0, 0, false}), want: 256},
+		"slow, and then nothing to repair":  {seen: one(usual, observed{21, 100, false}, usual), want: 16},
+		"slow, and nothing to repair":       {seen: one(usual, observed{21, 100, true}), want: 16},
+		"clients come back":                 {seen: one(usual, observed{0, 0, false}, observed{10, 100, false}), want: 16},
+		"clients come back slow":            {seen: one(usual, observed{0, 0, false}, observed{21, 100, false}), want: 16},
+		"normal for long":                   {seen: after(one(usual), repeat(99, observed{10, 100, false})), want: 256},
+		"slow for long":                     {seen: after(one(usual), repeat(99, observed{21, 100, false})), want: 1},
+		"too few requests":                  {seen: one(usual, observed{900, 19, false}), want: 256},
+		"no baseline yet":                   {seen: one(observed{900, 100, false}), want: 16},
+		"a smaller bound":                   {slowdown: 1.5, seen: one(usual, observed{13, 100, false}), want: 8},
+		"no bound":                          {slowdown: -1, seen: one(usual, observed{900, 100, false}), want: 256},
+		"below one millisecond":             {seen: one(observed{0.4, 100, true}, observed{0.99, 100, false}), want: 20},
+		"one spike is not the baseline":     {seen: after(repeat(10, usual), one(observed{100, 100, true}, observed{40, 100, false})), want: 8},
+		"slow idle period raises baseline":  {seen: after(repeat(10, usual), repeat(20, observed{100, 100, true}), one(observed{100, 100, false})), want: 20},
+		"baseline rises gradually":          {seen: after(repeat(10, usual), repeat(3, observed{100, 100, true}), one(observed{100, 100, false})), want: 8},
+		"slow during repair keeps baseline": {seen: after(repeat(10, usual), repeat(99, observed{100, 100, false})), want: 1},
+		"fast idle period lowers baseline":  {seen: after(repeat(10, observed{100, 100, true}), repeat(20, usual), one(observed{45, 100, false})), want: 8},
+		"fast during repair keeps baseline": {seen: after(repeat(10, observed{100, 100, true}), repeat(40, observed{10, 100, false}), one(observed{150, 100, false})), want: 256},
+		"never idle: first samples count":   {seen: after(repeat(2, observed{10, 100, false}), one(observed{21, 100, false})), want: 10},
+		"never idle: later samples do not":  {seen: after(repeat(2, observed{10, 100, false}), repeat(40, observed{14, 100, false})), want: 256},
+		"first idle sample sets baseline":   {seen: one(observed{90, 100, false}, observed{90, 100, false}, usual, observed{21, 100, false}), want: 8},
+		"empty samples keep baseline":       {seen: after(repeat(3, usual), repeat(50, observed{0, 0, true}), one(usual, observed{21, 100, false})), want: 8},
 	} {
 		slowdown := 2.0 // the default
 		if test.slowdown != 0 {
@@ -74,7 +74,7 @@ func TestThrottle(t *testing.T) {
 			th.observe(sample{p99: time.Duration(o.ms * float64(time.Millisecond)), requests: o.requests, repairIdle: o.repairWasIdle})
 		}
 		if th.rate != test.want {
-			t.Errorf("%s: %v, want %v; usual are %v", name, th.rate, test.want, th.baseline)
+			t.Errorf("%s: %v, want %v; baseline %v", name, th.rate, test.want, th.baseline)
 		}
 	}
 }
@@ -103,6 +103,6 @@ func TestThrottleOnPeerLatency(t *testing.T) {
 		}
 	}
 	if th.observe(sample{p99: time.Second, requests: 19}) {
-		t.Error("too few tell something")
+		t.Error("a sample with too few requests counted as slow")
 	}
 }

@@ -34,7 +34,7 @@ func TestGateEnforcesLimits(t *testing.T) {
 		t.Fatalf("a fourth request: %v", err)
 	}
 	if _, err = g.TryAcquire(math.MaxInt64); err == nil {
-		t.Fatal("let everything in")
+		t.Fatal("a request for MaxInt64 bytes was admitted")
 	}
 	for range 2 {
 		a()
@@ -42,16 +42,16 @@ func TestGateEnforcesLimits(t *testing.T) {
 		c()
 	}
 	if n, bytes := g.InFlight(); n != 0 || bytes != 0 {
-		t.Fatalf("%d, %d left", n, bytes)
+		t.Fatalf("%d requests and %d bytes still in flight", n, bytes)
 	}
 }
 
 func TestClosedGate(t *testing.T) {
 	if _, err := New(0, 100).TryAcquire(1); err == nil {
-		t.Error("let in through a closed gate")
+		t.Error("a gate with a request limit of 0 admitted a request")
 	}
 	if _, err := New(1, -1).TryAcquire(0); err == nil {
-		t.Error("let in through a gate without bytes")
+		t.Error("a gate with a negative byte limit admitted a request")
 	}
 }
 
@@ -69,7 +69,7 @@ func TestConcurrentRequestsStayWithinBounds(t *testing.T) {
 				}
 				let.Add(1)
 				if inside.Add(1) > most {
-					t.Error("too many inside")
+					t.Error("too many requests in flight")
 				}
 				inside.Add(-1)
 				release()
@@ -78,7 +78,7 @@ func TestConcurrentRequestsStayWithinBounds(t *testing.T) {
 	}
 	wg.Wait()
 	if n, bytes := g.InFlight(); n != 0 || bytes != 0 || let.Load() == 0 {
-		t.Errorf("%d, %d left, %d let in", n, bytes, let.Load())
+		t.Errorf("%d requests and %d bytes still in flight, %d admitted", n, bytes, let.Load())
 	}
 }
 

@@ -40,7 +40,7 @@ func TestQuotaWaitsInOrder(t *testing.T) {
 		go func() { mustGrow(t, &c, r, 10); got <- "little" }()
 		synctest.Wait()
 		if len(got) > 0 {
-			t.Fatalf("%s was let in before the first had ended, or out of turn", <-got)
+			t.Fatalf("%s was admitted before the first reservation was released", <-got)
 		}
 		a.Release()
 		if first := <-got; first != "all" {
@@ -137,7 +137,7 @@ func TestQuotasStayWithinPool(t *testing.T) {
 				}
 				size := s.bytes
 				if taken.Add(size) > limit {
-					t.Error("the requests have more bytes than there are")
+					t.Error("the reservations exceed the pool's capacity")
 				}
 				taken.Add(-size)
 				s.Release()

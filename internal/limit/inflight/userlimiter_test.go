@@ -34,38 +34,38 @@ func TestUserLimiter(t *testing.T) {
 	}
 	greedy := fill("greedy", Short)
 	if len(greedy) != 12 { // the Gate enforces the total limit
-		t.Fatalf("alone he has %d requests", len(greedy))
+		t.Fatalf("without contention, the user got %d slots, want 12", len(greedy))
 	}
 	greedy[0].ReleaseRejected(limitTen, now) // no contention: this user holds more than half
 	if again, ok := take("greedy", Short); !ok {
-		t.Error("he was kept from requests that nobody else wants")
+		t.Error("the user was limited without contention")
 	} else {
 		greedy[0] = again
 	}
 
 	modest, ok := take("modest", Short)
 	if !ok {
-		t.Fatal("no request for another user")
+		t.Fatal("a second user got no slot")
 	}
 	modest.ReleaseRejected(limitTen, now)
 	if _, ok := take("greedy", Short); ok {
-		t.Error("he has more than half while another user waits")
+		t.Error("the user exceeded half of the limit under contention")
 	}
 	for _, taken := range greedy {
 		taken.Release()
 	}
 	if half := fill("greedy", Short); len(half) != 5 {
-		t.Errorf("while another user waits he has %d", len(half))
+		t.Errorf("under contention, the user got %d slots, want 5", len(half))
 	}
 	if others := fill("greedy", Long); len(others) != 5 {
-		t.Errorf("of other requests he has %d", len(others))
+		t.Errorf("the user got %d slots for long requests, want 5", len(others))
 	}
 	now = now.Add(contentionWindow)
 	if _, ok := take("greedy", Short); !ok {
-		t.Error("he has no more than half though nobody waits any longer")
+		t.Error("the user is still limited after the contention window")
 	}
 	if watches := fill("watcher", ChangeFeed); len(watches) != 5 {
-		t.Errorf("of requests that last a user has %d", len(watches))
+		t.Errorf("the user got %d change feed slots, want 5", len(watches))
 	}
 }
 

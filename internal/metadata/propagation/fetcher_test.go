@@ -30,18 +30,18 @@ func TestChoose(t *testing.T) {
 		pick    int
 		want    Peer
 	}{
-		"nobody":                    {},
-		"one like this one":         {peers: []Peer{peerOf(1, 10, 5)}},
-		"one that differs":          {peers: []Peer{a}, want: a},
-		"the first of two":          {peers: []Peer{a, b}, want: a},
-		"the second of two":         {peers: []Peer{a, b}, pick: 1, want: b},
-		"the highest epoch":         {peers: []Peer{a, c, b}, want: c},
-		"what is known":             {prepare: func(k *peerSelector) { k.markMerged(11) }, peers: []Peer{a, b}, want: b},
-		"what this one was once":    {prepare: func(k *peerSelector) { k.choose(11, nil, nil) }, peers: []Peer{a, b}, want: b},
-		"one that could not be":     {prepare: func(k *peerSelector) { k.markFailed(a) }, peers: []Peer{a, b}, want: b},
-		"another with the same":     {prepare: func(k *peerSelector) { k.markFailed(a) }, peers: []Peer{a, peerOf(9, 11, 5)}, want: peerOf(9, 11, 5)},
-		"one that failed before":    {prepare: func(k *peerSelector) { k.markFailed(c); k.clearFailures() }, peers: []Peer{a, c}, want: c},
-		"one that failed and moved": {prepare: func(k *peerSelector) { k.markFailed(a) }, peers: []Peer{peerOf(1, 14, 5)}, want: peerOf(1, 14, 5)},
+		"no peers":                     {},
+		"same fingerprint":             {peers: []Peer{peerOf(1, 10, 5)}},
+		"one that differs":             {peers: []Peer{a}, want: a},
+		"the first of two":             {peers: []Peer{a, b}, want: a},
+		"the second of two":            {peers: []Peer{a, b}, pick: 1, want: b},
+		"the highest epoch":            {peers: []Peer{a, c, b}, want: c},
+		"already merged":               {prepare: func(k *peerSelector) { k.markMerged(11) }, peers: []Peer{a, b}, want: b},
+		"former local fingerprint":     {prepare: func(k *peerSelector) { k.choose(11, nil, nil) }, peers: []Peer{a, b}, want: b},
+		"failed peer":                  {prepare: func(k *peerSelector) { k.markFailed(a) }, peers: []Peer{a, b}, want: b},
+		"failed fingerprint elsewhere": {prepare: func(k *peerSelector) { k.markFailed(a) }, peers: []Peer{a, peerOf(9, 11, 5)}, want: peerOf(9, 11, 5)},
+		"failures cleared":             {prepare: func(k *peerSelector) { k.markFailed(c); k.clearFailures() }, peers: []Peer{a, c}, want: c},
+		"failed peer, new fingerprint": {prepare: func(k *peerSelector) { k.markFailed(a) }, peers: []Peer{peerOf(1, 14, 5)}, want: peerOf(1, 14, 5)},
 	} {
 		var k peerSelector
 		if test.prepare != nil {
@@ -142,14 +142,14 @@ func TestFetchesOnce(t *testing.T) {
 		w.peers[1].Fingerprint = 7
 		s.Wake()
 		if got := w.fetchesDuring(100 * time.Millisecond); !slices.Equal(got, []ring.NodeID{{2}}) {
-			t.Errorf("fetched from %v after the news", got)
+			t.Errorf("fetched from %v after Wake", got)
 		}
 		w.peers[0].Fingerprint = 8
 		if got := w.fetchesDuring(6 * time.Second); !slices.Equal(got, []ring.NodeID{{1}}) {
-			t.Errorf("fetched from %v without a word", got)
+			t.Errorf("fetched from %v without Wake", got)
 		}
 		if got := w.fetchesDuring(time.Hour); len(got) != 0 {
-			t.Errorf("fetched from %v for nothing", got)
+			t.Errorf("fetched from %v although nothing changed", got)
 		}
 	})
 }
@@ -188,7 +188,7 @@ func TestWakeDoesNotBlockOnStuckFetch(t *testing.T) {
 			s.Wake()
 		}
 		if time.Since(began) != 0 || len(w.fetched) != 1 {
-			t.Errorf("news waited for %v, and %v were asked", time.Since(began), w.fetched)
+			t.Errorf("Wake blocked for %v; fetched from %v", time.Since(began), w.fetched)
 		}
 		close(disk)
 		if got := w.fetchesDuring(time.Second); len(got) != 2 {

@@ -223,12 +223,12 @@ func TestPermissions(t *testing.T) {
 
 	buckets["carts"] = 9 // dropped, and created again
 	if m.Permissions().Allows("app", Requirement{Right: pb.Right_RIGHT_READ, Bucket: "carts", BucketID: 9}) {
-		t.Error("a right survives its bucket")
+		t.Error("a permission on a dropped bucket applies to the recreated bucket")
 	}
 	m.mustGrantOrRevoke(t, true, &pb.Grant{To: "app"})
 	if m.Permissions().Allows("app", Requirement{Right: pb.Right_RIGHT_READ, Bucket: "logs-1", BucketID: 8}) ||
 		len(m.ListGrants()) != 5 {
-		t.Errorf("left of app: %v", m.ListGrants())
+		t.Errorf("grants after revoking all of app's permissions: %v", m.ListGrants())
 	}
 }
 
@@ -243,14 +243,14 @@ func TestInvalidGrants(t *testing.T) {
 		{To: "app", Right: pb.Right_RIGHT_MANAGE, Bucket: "carts", Prefix: []byte("a")}, {To: "app", Role: "@reader"},
 	} {
 		if err := m.GrantOrRevoke([]*pb.Grant{{To: "app", Right: pb.Right_RIGHT_VIEW}, g}, false); err == nil {
-			t.Errorf("%v was given", g)
+			t.Errorf("invalid grant %v was accepted", g)
 		}
 	}
 	if err := m.GrantOrRevoke(nil, false); err == nil {
-		t.Error("nothing was given")
+		t.Error("an empty batch was accepted")
 	}
 	if list := m.ListGrants(); len(list) > 0 {
-		t.Errorf("given: %v", list)
+		t.Errorf("rejected batches stored grants: %v", list)
 	}
 }
 
@@ -269,7 +269,7 @@ func TestEveryRPCHasRule(t *testing.T) {
 		}
 		for _, m := range methods {
 			if _, listed := rulesByMethod[fmt.Sprintf("/%s/%s", service.ServiceName, m)]; !listed {
-				t.Errorf("%s.%s has no row in table.go: say which right it takes", service.ServiceName, m)
+				t.Errorf("%s.%s has no permission rule in rules.go", service.ServiceName, m)
 			}
 		}
 	}
@@ -283,7 +283,7 @@ func TestEverySessionRequestHasRule(t *testing.T) {
 	for i := range bodies.Len() {
 		name := string(bodies.Get(i).Name())
 		if _, listed := rulesByMethod[rows[name]]; !listed {
-			t.Errorf("%q of a session has no row in table.go: say which right it takes", name)
+			t.Errorf("%q of a session has no permission rule in rules.go", name)
 		}
 	}
 	own := &pb.OwnRequest{Bucket: "letters", Key: &pb.ItemKey{PartitionKey: []byte("box")}}
@@ -292,7 +292,7 @@ func TestEverySessionRequestHasRule(t *testing.T) {
 	}}
 	for user, may := range map[string]bool{"reader": true, "writer": false, "stranger": false, AdminUser: true} {
 		if err := rights.Authorize(user, LocalReadMethod, own, sameID(1)); (err == nil) != may {
-			t.Errorf("%s asks for a node's own copy: %v", user, err)
+			t.Errorf("local read by %s: %v", user, err)
 		}
 	}
 }

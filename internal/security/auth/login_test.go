@@ -124,10 +124,10 @@ func TestLoginBackoff(t *testing.T) {
 		l.failureBackoff.record(newLoginSource(fmt.Sprint(i), addr), passwordDigest{}, false, now.Add(time.Duration(i)))
 	}
 	if n := len(l.failureBackoff.failures); n != maxTrackedSources {
-		t.Errorf("%d guessers are remembered", n)
+		t.Errorf("%d login sources are tracked", n)
 	}
 	if l.failureBackoff.failures[newLoginSource(fmt.Sprint(3*maxTrackedSources-1), addr)].count != 1 {
-		t.Error("the last one is forgotten")
+		t.Error("the newest login source was evicted")
 	}
 }
 
@@ -178,7 +178,7 @@ func TestPerAddressLoginLimit(t *testing.T) {
 		n++
 	}
 	if n != maxHashWaiters/16 || !c.tryAdmit("192.0.2.2", maxHashWaiters) {
-		t.Errorf("one address has %d of %d places", n, maxHashWaiters)
+		t.Errorf("one address has %d of %d slots", n, maxHashWaiters)
 	}
 }
 
@@ -220,7 +220,7 @@ func TestPasswordsMerge(t *testing.T) {
 			}
 			got := managers[i].current.Load().doc.passwords["ann"]
 			if got.hasConflict() != disputed || !disputed && got.hash.Reveal() != want {
-				t.Fatalf("seed %d, step %d: node %d has %q, disputed: %v; want %q, %v", seed, step, i,
+				t.Fatalf("seed %d, step %d: node %d has %q, conflict: %v; want %q, %v", seed, step, i,
 					got.hash.Reveal(), got.hasConflict(), want, disputed)
 			}
 		}

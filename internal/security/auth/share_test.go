@@ -111,17 +111,17 @@ func TestRevocationsSpread(t *testing.T) {
 			}
 		}
 		f.nodes[7].mustGrantOrRevoke(t, false, grant)
-		within("given", nodes)
+		within("granted", nodes)
 		f.nodes[3].mustGrantOrRevoke(t, true, grant)
-		within("taken", 0)
+		within("revoked", 0)
 		f.nodes[4].mustGrantOrRevoke(t, false, grant)
-		within("given again", nodes)
+		within("granted again", nodes)
 		f.setPartitioned(true)
 		f.nodes[3].mustGrantOrRevoke(t, true, grant)
-		within("taken on one side", nodes/2)
+		within("revoked on one side", nodes/2)
 		f.nodes[4].mustGrantOrRevoke(t, false, grant)
 		f.setPartitioned(false)
 		time.Sleep(5 * time.Second) // wait for the next ping, and for retries of failed pulls
-		within("whole again", 0)
+		within("partition healed", 0)
 	})
 }

@@ -37,7 +37,7 @@ func (m *Manager) mustToken(t *testing.T, user string, now time.Time, ttl time.D
 func (m *Manager) wantTokenUser(t *testing.T, what, token string, now time.Time, want string) {
 	t.Helper()
 	if got, err := m.VerifyToken(token, now); got != want || (err == nil) != (want != "") {
-		t.Errorf("%s: it is that of %q, %v; want %q", what, got, err, want)
+		t.Errorf("%s: got user %q, %v; want %q", what, got, err, want)
 	}
 }
 
@@ -72,7 +72,7 @@ func TestTokensExpire(t *testing.T) {
 	m.wantTokenUser(t, "then", token, noon.Add(time.Minute), "")
 	for _, ttl := range []time.Duration{-time.Hour, 0, time.Second - 1, MaxTokenTTL + 1} {
 		if _, err := m.NewToken("app", noon, ttl); err == nil {
-			t.Errorf("a token counts for %v", ttl)
+			t.Errorf("the invalid TTL %v was accepted", ttl)
 		}
 	}
 	for _, user := range []string{"", "@reader", "my app", strings.Repeat("a", 65)} {
@@ -81,7 +81,7 @@ func TestTokensExpire(t *testing.T) {
 		}
 	}
 	if _, err := newManager(t, 3, &clock, nil).NewToken("app", noon, time.Hour); err == nil {
-		t.Error("there is a token without a key")
+		t.Error("a token was issued without a signing key")
 	}
 }
 
@@ -109,8 +109,8 @@ func TestTokensAndKeys(t *testing.T) {
 	}{
 		{"the old key is in use", first, day, "app"},
 		{"the new key was made a moment ago", second, day, "app"},
-		{"the old key fades", first, used.Add(tokenKeyGracePeriod - time.Millisecond), "app"},
-		{"the old key has faded", first, used.Add(tokenKeyGracePeriod), ""},
+		{"within the old key's grace period", first, used.Add(tokenKeyGracePeriod - time.Millisecond), "app"},
+		{"after the old key's grace period", first, used.Add(tokenKeyGracePeriod), ""},
 		{"it was made while the old key was in use", second, used.Add(tokenKeyGracePeriod), ""},
 		{"it was made with the new key", third, used.Add(tokenKeyGracePeriod), "app"},
 	} {
@@ -137,19 +137,19 @@ func TestRevokedTokens(t *testing.T) {
 	before, other := a.mustToken(t, "app", noon, time.Hour), a.mustToken(t, "ann", noon, time.Hour)
 	b.wantTokenUser(t, "made by another node", before, noon, "app")
 	a.mustGrantOrRevoke(t, true, &pb.Grant{To: "app", Right: pb.Right_RIGHT_VIEW})
-	a.wantTokenUser(t, "one right less", before, noon, "app")
+	a.wantTokenUser(t, "one permission revoked", before, noon, "app")
 
 	a.mustGrantOrRevoke(t, true, &pb.Grant{To: "app"})
 	a.wantTokenUser(t, "all was revoked", before, noon, "")
 	a.wantTokenUser(t, "all was revoked from another user", other, noon, "ann")
 	clock += 1000
 	late := b.mustToken(t, "app", noon, time.Hour) // b has not seen the revocation
-	b.wantTokenUser(t, "not heard of yet", late, noon, "app")
+	b.wantTokenUser(t, "revocation not yet received", late, noon, "app")
 	after := a.mustToken(t, "app", noon, time.Hour)
 	b.wantTokenUser(t, "made by a node that knows more", after, noon, "app")
 	both()
 	for _, m := range []*Manager{a, b} {
-		m.wantTokenUser(t, "by a node that had not heard", late, noon, "")
+		m.wantTokenUser(t, "issued by a node unaware of the revocation", late, noon, "")
 		m.wantTokenUser(t, "made since", after, noon, "app")
 	}
 	if err := a.SetPassword("app", "some hash"); err != nil {

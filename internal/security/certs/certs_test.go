@@ -137,7 +137,7 @@ func TestDirectories(t *testing.T) {
 			d.now = d.now.Add(2 * time.Hour)
 		}, "expired at 2030-01-02T13:00:00Z"},
 		{"garbage", func(d *directory) { d.write(CACertFile, []byte("garbage")) }, "ca.crt: no PEM-encoded certificate found"},
-		{"a key for everybody", func(d *directory) {
+		{"a world-readable key", func(d *directory) {
 			if err := os.Chmod(filepath.Join(d.path, CAKeyFile), 0o644); err != nil {
 				t.Fatal(err)
 			}

@@ -89,7 +89,7 @@ func TestEnrollment(t *testing.T) {
 		t.Errorf("it expires at %v, want %v", k.Expires(), want)
 	}
 	if used, err := identity.ParseTicket(token); err != nil || bytes.Equal(k.current.Load().enrollment.Key, used.Key) {
-		t.Errorf("the node goes on with the key of the token, %v", err)
+		t.Errorf("the node still uses the join token's key, %v", err)
 	}
 	look := func(what string, want bool) {
 		t.Helper()
@@ -132,7 +132,7 @@ func TestEnrollment(t *testing.T) {
 	look("without the first CA", true)
 	look("after the change", false)
 	if _, err := identity.LoadAuthority(k.current.Load().enrollment.Authorities, authority.ca.Key); err == nil {
-		t.Error("the node still believes the first CA")
+		t.Error("the node still trusts the first CA")
 	}
 
 	d.write(JoinTokenFile, nil)
@@ -190,13 +190,13 @@ func TestInvalidTokens(t *testing.T) {
 		waits      bool
 	}{
 		{name: "expired", token: good, after: 2 * time.Hour, want: "join.token: the certificate expired at 2030-01-02T13:00:00Z (current time: 2030-01-02T14:00:00Z); create a new join token with starling cert token --name n4"},
-		{name: "to come", token: good, after: -2 * time.Hour, want: "check the clocks of both machines"},
+		{name: "not yet valid", token: good, after: -2 * time.Hour, want: "check the clocks of both machines"},
 		{name: "damaged", token: good[:300], want: "join.token: the join token is corrupt or incomplete; copy the whole token again"},
 		{name: "another node's", token: authority.token(node("n5"), addr), want: `the certificate was issued for node "n5", but this node is "n4" (--name)`},
 		{name: "a user's", token: authority.token(identity.Name{Cluster: "shop", Kind: identity.User, Name: "n4"}, addr), want: `the certificate was issued for user "n4"`},
 		{name: "another cluster's", token: authority.token(identity.Name{Cluster: "test", Kind: identity.Node, Name: "n4"}, addr), want: `the certificate was issued for cluster "test", but this node belongs to "shop" (--cluster)`},
 		{name: "another CA's", token: stranger.token(node("n4"), addr), want: "the cluster now uses a different CA; create a new join token"},
-		{name: "nobody there", token: authority.token(node("n4"), closed.Addr().String()), want: "connection refused", waits: true},
+		{name: "issuer unreachable", token: authority.token(node("n4"), closed.Addr().String()), want: "connection refused", waits: true},
 	} {
 		t.Run(c.name, func(t *testing.T) {
 			d := newJoiningDirectory(t, c.token)
@@ -209,10 +209,10 @@ func TestInvalidTokens(t *testing.T) {
 			_, err = k.load(t.Context(), found)
 			_, waits := errors.AsType[*noIssuerError](err)
 			if err == nil || !strings.Contains(err.Error(), c.want) || waits != c.waits {
-				t.Errorf("%v; it waits: %v", err, waits)
+				t.Errorf("%v; retryable: %v", err, waits)
 			}
 			if len(d.meta) > 0 {
-				t.Error("it is kept")
+				t.Error("a failed enrollment was stored")
 			}
 		})
 	}
