@@ -12,9 +12,9 @@ import (
 	"github.com/starling-db/starling/storage"
 )
 
-// Corrupt items on either side, whether detected or not, do not block the repair of other items and
-// are not treated as absent, so the other side keeps its copy. A quarantined item differs until it
-// is repaired, and still accepts incoming writes.
+// A corrupt item on either replica, quarantined or not, must not block the repair of other items or
+// cause the healthy copy to be deleted. A quarantined item accepts incoming writes, but sessions
+// report it as different until Quarantine.Repair releases it.
 func TestDamagedItems(t *testing.T) {
 	p := newPair(t)
 	for i := range 200 {

@@ -60,7 +60,7 @@ func TestRound(t *testing.T) {
 		guardians := r.Coordinators()
 		for _, id := range guardians {
 			if may(20) {
-				spoil(id) // never asked
+				spoil(id) // the round gets no reply from this node
 				continue
 			}
 			a := &pb.AttestReply{Process: uint64(id[0])}
@@ -111,7 +111,7 @@ func TestRound(t *testing.T) {
 				for _, p := range pair.Partitions {
 					wrong[GroupPartition{pair.Group, p}] = true
 				}
-				continue // never compared
+				continue // the round gets no sync result for this pair
 			}
 			for _, p := range doubtful {
 				wrong[GroupPartition{pair.Group, int(p)}] = true

@@ -139,7 +139,7 @@ func TestWindow(t *testing.T) {
 	})
 }
 
-// responderSchedule returns a copy of r's state for the peer of the test.
+// responderSchedule returns a copy of r's sync schedule for the responder.
 func responderSchedule(r *Runner) peerSchedule {
 	r.mu.Lock()
 	defer r.mu.Unlock()

@@ -39,7 +39,7 @@ type pair struct {
 	down         atomic.Bool
 	future       []causal.HLC // timestamps that Observe rejects
 	hlc          causal.HLC
-	messageCount int   // number of messages
+	messageCount int   // messages sent by the initiator
 	sent         int64 // request and reply bytes, excluding item states
 	// mutateReply, if set, modifies a reply before it is delivered.
 	mutateReply func(*pb.CompareItemsReply)

@@ -25,11 +25,12 @@ func TestAddWins(t *testing.T) {
 	removed := write(first, 1, 3, Write{Tombstone: true, Context: first.Context()})
 	want(Merge(AddWins, removed, concurrent), "b", 2)
 
-	// A delayed duplicate of the removed add neither returns, nor removes the concurrent add.
+	// A delayed duplicate of the removed add neither resurrects it nor replaces the concurrent add.
 	want(Merge(AddWins, removed, write(State{}, 3, 1, a)), "", 1)
 	want(Merge(AddWins, removed, write(concurrent, 2, 1, a)), "b", 2)
 
-	// The tombstone outlives an add whose retry, on another coordinator, replaces that add.
+	// The first add stays removed when a later add is replaced by its own retry on a coordinator
+	// that never saw the tombstone.
 	retried := Merge(AddWins, write(removed, 1, 4, b), write(State{}, 3, 4, b))
 	if stale := Merge(AddWins, retried, first); stale.Has(first.Versions[0].Dot) {
 		t.Errorf("a removed add returned: %v", stale)

@@ -24,7 +24,8 @@ func (it *hotItem) overwrite(a Actor) Version {
 	return it.write(a, Write{Context: it.BoundedContext()})
 }
 
-// Every request id is either known or at or below the horizon, and the history has a constant size.
+// An item's causal history stops growing under repeated overwrites. Each request ID is either still
+// in the history or at or below EvictionHorizon, so a retry never looks like a new write.
 func TestHistoryIsBounded(t *testing.T) {
 	var it hotItem
 	var size int
@@ -73,7 +74,7 @@ func TestLargeHistoryShrinks(t *testing.T) {
 	}
 }
 
-// A value that was replaced as expired stays replaced, although another replica extended its TTL.
+// An expired value that a write replaced must not reappear from a replica that removed its TTL.
 func TestExpiredVersionStaysReplaced(t *testing.T) {
 	var it hotItem
 	expiring := it.write(1, Write{TTL: 2 * time.Millisecond})
@@ -88,8 +89,9 @@ func TestExpiredVersionStaysReplaced(t *testing.T) {
 	}
 }
 
-// An expired version after a live sibling of its actor is replaced by its request id alone, which that
-// write must not evict.
+// The version vector cannot cover an expired version without also covering an earlier, live sibling
+// from the same actor. A write therefore replaces the expired version by request ID, and must keep
+// that ID even when the history is full.
 func TestExpiredVersionOfHotItemIsReplaced(t *testing.T) {
 	var it hotItem
 	for range 2 * maxHistoryEntries {

@@ -21,7 +21,8 @@ func counterDeleteAt(ms int64) Write {
 	return w
 }
 
-// applyToCounter writes to s as actor a, folding the writers up to foldMillis.
+// applyToCounter applies w to s as actor a. Writers whose IDs date from foldMillis or earlier are
+// folded: their tallies are collapsed into one sum.
 func applyToCounter(t testing.TB, s State, a Actor, w Write, foldMillis int64) State {
 	t.Helper()
 	v, _, err := WriteCounter(s, a, s.MaxHLC()+1, w, NewHLC(foldMillis, 0))
@@ -84,7 +85,8 @@ func TestCounterAgainstOracle(t *testing.T) {
 	}
 }
 
-// record applies a writer's request to the oracle and returns it. Some writers put or delete.
+// record adds a writer's first sequence increments to the oracle and returns the matching Write.
+// Every seventh writer resets the counter with a put or a delete instead.
 func (r *counterOracle) record(writer, sequence int64) Write {
 	w := incrementAt(writer, 0)
 	if w.Counter.Reset = writer%7 == 0; w.Counter.Reset {
@@ -154,7 +156,7 @@ func TestPurgeCounter(t *testing.T) {
 	concurrent := applyToCounter(t, base, 2, incrementAt(30, 5), 0)
 	wantCount(t, purge(Merge(Counter, deleted, concurrent), 99), 5)
 
-	// A restore merges the deleted counter with its successor, which began after the purge.
+	// A restore can merge the deleted counter with one created under the same key after the purge.
 	successor := applyToCounter(t, State{}, 3, incrementAt(100, 1), 0)
 	successor = applyToCounter(t, successor, 3, incrementAt(200, 2), 150)
 	wantCount(t, Merge(Counter, deleted, successor), 3)

@@ -55,7 +55,8 @@ func TestExpiredBoundary(t *testing.T) {
 	if forever.Expired(MaxHLC) {
 		t.Error("what has no expiry has expired")
 	}
-	// Writes never create a tombstone with an expiration time, but one still counts as a delete.
+	// Writes never create a tombstone with an expiration time. If one exists, it must count as
+	// deleted, not as expired.
 	tomb := Version{Dot: Dot{3, NewHLC(1000, 0)}, Tombstone: true, ExpiresAt: at}
 	if tomb.Expired(at) || state(tomb).LiveAt(0) {
 		t.Error("a tombstone has expired, or lives")
@@ -91,7 +92,7 @@ func TestExpiredVersionIsRetained(t *testing.T) {
 	}
 	next, _ := Mint(Siblings, both, 3, now, Write{Context: both.Context(), RequestID: rid(3), Value: []byte("new")})
 	wantRequests(t, next, 3)
-	// A retry of the expired write is still known.
+	// A retry of the expired write is still recognized as a duplicate.
 	if v, known := both.FindRequest(rid(1)); !known || v.ExpiresAt != 20 {
 		t.Errorf("the expired write is known: %t (%+v)", known, v)
 	}

@@ -92,7 +92,7 @@ func TestClockIsMonotonic(t *testing.T) {
 
 func TestClockStopsAtItsBound(t *testing.T) {
 	bound := NewHLC(1000, 5)
-	c, now := testClock(bound) // restarted within the bound of its last run
+	c, now := testClock(bound) // as after a restart, with the wall clock behind the saved bound
 	var e *BoundError
 	if _, err := c.Now(); !errors.Is(err, ErrClockBound) || !errors.As(err, &e) || e.Wanted != bound+1 ||
 		e.Bound != bound {
@@ -152,7 +152,7 @@ func TestClockObserves(t *testing.T) {
 	if err := c.Observe(1); err != nil || c.Latest() != NewHLC(1500, 10) {
 		t.Fatal(err, c.Latest())
 	}
-	*now = time.UnixMilli(0) // after a step back beyond the offset, past HLCs stay valid
+	*now = time.UnixMilli(0) // observed HLCs stay valid if the wall clock jumps far back
 	if err := c.Observe(NewHLC(1500, 10)); err != nil {
 		t.Fatal(err)
 	}

@@ -132,8 +132,9 @@ func newHistory(rng *rand.Rand) history {
 	return h
 }
 
-// state returns the state of a replica that has received the writes in the bitmask knows and all
-// writes up to the low watermark floor, and has purged up to level.
+// state returns the state of a replica whose low watermark is floor and whose tombstone GC
+// threshold is level. The replica has every write up to floor, plus the writes in the bitmask
+// knows.
 func (h history) state(knows uint, floor, level HLC) State {
 	for i := range h.versions {
 		if knows>>i&1 == 1 || h.versions[i].Dot.HLC <= floor {
@@ -189,13 +190,14 @@ func TestGCThresholdDropsPurgedVersions(t *testing.T) {
 		wantRequests(t, Merge(p, state(old), State{Floor: 10, PurgeLevel: 9}), 1)
 		wantRequests(t, Merge(p, state(old), State{Versions: []Version{old}, Floor: 10, PurgeLevel: 10}), 1)
 	}
-	// A dropped version replaces nothing: gone covers fresh, but was itself replaced long ago.
+	// A version that the GC threshold drops must not replace others, even if its history covers
+	// them.
 	gone := ver(3, 9, 3, NewPast([]Dot{fresh.Dot}, nil))
 	wantRequests(t, Merge(Siblings, purged, state(gone)), 2)
 }
 
-// TestLostCopy checks that a version lost by one replica survives a merge with a replica that has
-// seen all purged writes.
+// TestLostCopy checks that Merge distinguishes a lost version from a purged one. A version that one
+// replica lacks survives if its holder's low watermark has reached that replica's GC threshold.
 func TestLostCopy(t *testing.T) {
 	v := ver(1, 10, 1, Past{})
 	lost := State{Floor: 50, PurgeLevel: 30}
@@ -303,8 +305,8 @@ func TestMergeReusesInput(t *testing.T) {
 	}
 }
 
-// TestReusedRequestID checks that a client that uses one ID for two writes affects only its own
-// data.
+// TestReusedRequestID checks that Merge keeps the higher dot when a reused request ID makes two
+// versions appear to replace each other.
 func TestReusedRequestID(t *testing.T) {
 	x1 := ver(1, 10, 1, Past{})
 	y := ver(2, 20, 2, contextOf(x1))

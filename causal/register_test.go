@@ -16,12 +16,14 @@ func requestIDAt(ms int64, n int) RequestID {
 	return r
 }
 
-// TestRegisterRetainsRequestIDs compares request ID lookups with a full history, under bursts of
-// writes and rejections and with clock skew. A decided request must never appear new.
+// TestRegisterRetainsRequestIDs compares LookupRequest with a complete record of requests, under
+// bursts of writes and rejections and with clock skew. A request that was applied or rejected must
+// never be reported as unseen.
 func TestRegisterRetainsRequestIDs(t *testing.T) {
 	rng := newRand(7)
 	var s State
-	decided, retried := map[RequestID]RequestStatus{}, map[RequestID]bool{} // retried: original may be late
+	// The first attempt of a request in retried may still arrive late.
+	decided, retried := map[RequestID]RequestStatus{}, map[RequestID]bool{}
 	var ids []RequestID
 	now, forgot, recalled := int64(10_000_000), 0, 0
 	last := HLC(0)
@@ -31,7 +33,8 @@ func TestRegisterRetainsRequestIDs(t *testing.T) {
 		}
 		h := max(last, NewHLC(now-int64(rng.IntN(500)), 0)).Next() // skewed, but monotonic
 		if len(s.Versions) > 0 && rng.IntN(3) == 0 {
-			h = max(s.MaxHLC().Next(), NewHLC(now-int64(rng.IntN(500)), 0)) // ignores rejections
+			// Unlike the default, this timestamp depends only on the state and the wall clock.
+			h = max(s.MaxHLC().Next(), NewHLC(now-int64(rng.IntN(500)), 0))
 		}
 		id, again := requestIDAt(h.Millis()-int64(rng.IntN(200)), i), rng.IntN(10) == 0
 		if len(ids) > 0 && rng.IntN(2) == 0 {

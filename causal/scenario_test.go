@@ -131,7 +131,7 @@ func TestNoDotReuseAfterStateLoss(t *testing.T) { // kv679_dataloss
 	b.State = Merge(Siblings, b.State, sa)
 	sb := b.put(20, 2, sa.Context()) // covers a's first dot
 	a = newReplica()
-	// The worst case: the clock is back where it was.
+	// Worst case: the clock also went back, so the write reuses the first timestamp.
 	lost := a.put(10, 3, Past{})
 	checkAllMergeOrders(t, []State{sb, lost}, 2, 3)
 	checkAllMergeOrders(t, []State{sa, sb, lost}, 2, 3)
@@ -157,7 +157,7 @@ func TestActorReuseAfterStateLossLosesData(t *testing.T) {
 	reader := newReplica()
 	sb := reader.put(30, 2, sa.Context())
 	a.State = State{}
-	lost := a.put(15, 3, Past{}) // covered by a vector that has never seen it
+	lost := a.put(15, 3, Past{}) // sb's vector wrongly covers this new write
 	wantRequests(t, Merge(Siblings, sb, lost), 2)
 }
 

@@ -8,12 +8,12 @@ import (
 	"time"
 )
 
-// The simulation runs one item on several replicas beside an oracle that knows, for each write, the
-// full set of writes that its writer had seen. The oracle has no dots, vectors or merge: a replica
-// knows a set of writes, a message carries one, and the siblings are the writes of the set that no
-// other one in it has seen. After every step the replica and the oracle must agree.
+// The simulation replicates one item and compares each replica with an oracle after every step. The
+// oracle uses plain sets instead of dots, vectors and Merge. It tracks the writes that each replica
+// has received and the writes that each writer had read. A replica's expected siblings are the
+// received writes that no other received write has seen.
 
-// writeSet is a set of writes, of which a run makes at most 63: bit n stands for request n.
+// writeSet is a bitmask of writes: bit n stands for request n. A run makes at most 63 writes.
 type writeSet uint64
 
 func (s writeSet) has(n int) bool { return s>>n&1 == 1 }
@@ -77,10 +77,10 @@ type sim struct {
 	replicas []*simReplica
 	messages []simMessage
 	tokens   []simToken
-	writes   []simWrite                       // index 0 unused: request 0 is no id
-	seen     [64]writeSet                     // what each write's writer had seen
-	trace    func(format string, args ...any) // nil unless a failure is run again
-	states   []State                          // snapshots for the algebra tests
+	writes   []simWrite                       // by request number, starting at 1
+	seen     [64]writeSet                     // by request number: the writes its writer had read
+	trace    func(format string, args ...any) // set only to replay a failed seed
+	states   []State                          // inputs for checkJoin
 	problem  string
 }
 
@@ -154,10 +154,10 @@ func (w *sim) newPut(i int) {
 	}
 	var tok simToken
 	switch n := len(w.tokens); {
-	case n == 0 || w.rng.IntN(4) == 0: // blind
+	case n == 0 || w.rng.IntN(4) == 0: // blind write
 	case w.rng.IntN(2) == 0:
 		tok = w.tokens[n-1]
-	default: // reused or old
+	default: // a reused or stale context
 		tok = w.tokens[w.rng.IntN(n)]
 	}
 	n := len(w.writes)
@@ -306,7 +306,8 @@ func (w *sim) crash(i int) {
 	w.check(i)
 }
 
-// drop removes the record, as after a handoff. It may have been the only copy of something.
+// drop sends replica i's state to the others and deletes it, as a handoff does. If the messages are
+// lost, the only copy of a write may be lost too.
 func (w *sim) drop(i int) {
 	r := w.replicas[i]
 	w.send(i)

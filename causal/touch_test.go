@@ -45,7 +45,8 @@ func TestTouchMerges(t *testing.T) {
 				}
 			}
 		}
-		// A copy without watermarks, such as a hint, still extends a version that the owner holds.
+		// A touch from a state without watermarks, such as a hint, still extends the TTL of a
+		// version that is below the owner's GC threshold.
 		if got := Merge(p, base.WithWatermarksFrom(purged), long); !sameState(got.WithoutWatermarks(), long) {
 			t.Errorf("%v: the touch of an old version was dropped: %s", p, show(got))
 		}
@@ -136,8 +137,8 @@ func TestKeptTTL(t *testing.T) {
 	}
 }
 
-// Random touches must not change which versions replicas hold (the oracle knows nothing of touches),
-// must leave Merge a join, and must converge on the latest touch that reached any replica.
+// Random touches (TTL changes) must not change which versions replicas hold, so the oracle ignores
+// them. Merge must still obey the semilattice laws, and replicas must converge on the latest touch.
 func TestTouchesInSimulation(t *testing.T) {
 	for _, p := range []Policy{Siblings, LastWriteWins} {
 		survivors := 0

@@ -2,7 +2,7 @@ package client
 
 import "testing"
 
-// Both names of the linearizable policy parse to the same value, and its String result is unchanged.
+// Both names of the linearizable policy parse to the same value, which prints as "linear".
 func TestConflictLinearizable(t *testing.T) {
 	for _, name := range []string{"linearizable", "Linearizable", "linear"} {
 		got, err := ParseConflict(name)
@@ -12,7 +12,7 @@ func TestConflictLinearizable(t *testing.T) {
 	}
 }
 
-// Each Permission constant has the value of the permission that the command line names.
+// ParseRight maps each command-line permission name to its Permission constant.
 func TestPermissionNames(t *testing.T) {
 	for name, want := range map[string]Permission{
 		"read": PermissionRead, "write": PermissionWrite, "delete": PermissionDelete, "manage": PermissionManage,

@@ -51,7 +51,7 @@ func TestBatchSet(t *testing.T) {
 			}
 		}
 
-		// To a node that predates Set, the wildcard is a corrupt context.
+		// Simulate a node that predates Set, which rejects Set's wildcard context as corrupt.
 		cluster.Intercept(func(_ context.Context, _ string, request any) error {
 			if r, ok := request.(*pb.BatchPutRequest); ok {
 				r.Items[0].Context = []byte("?")

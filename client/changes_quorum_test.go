@@ -14,7 +14,7 @@ import (
 	"github.com/starling-db/starling/test/memcluster"
 )
 
-// A watch that cannot pass an item without a quorum ends with an error instead of retrying forever.
+// If a changed item cannot be read from a quorum, Watch fails instead of retrying forever.
 func TestWatchEndsWithoutAQuorum(t *testing.T) {
 	configure := withArchive(t)
 	synctest.Test(t, func(t *testing.T) {
@@ -46,7 +46,7 @@ func TestWatchEndsWithoutAQuorum(t *testing.T) {
 	})
 }
 
-// A feed that has started survives an outage of all nodes that is shorter than its timeout.
+// A running Watch survives an outage of all nodes if the outage is shorter than its timeout.
 func TestWatchResumesWithinItsTimeout(t *testing.T) {
 	for outage, wantErr := range map[time.Duration]bool{20 * time.Second: false, 2 * time.Minute: true} {
 		configure := withArchive(t)

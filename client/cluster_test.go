@@ -11,7 +11,7 @@ import (
 	"github.com/starling-db/starling/test/long"
 )
 
-// Real nodes split a result that does not fit in one response across several.
+// Query and BatchGet return complete results when a real node splits them over several responses.
 func TestMoreThanOneResponse(t *testing.T) {
 	long.Test(t)
 	c := testcluster.New(t, testcluster.Options{Nodes: 1, RealDisk: true}).Client()

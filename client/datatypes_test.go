@@ -206,7 +206,8 @@ func TestCollection(t *testing.T) {
 			d.must(team.Remove(ctx, "bob"))
 			time.Sleep(time.Millisecond)
 		}
-		// Two puts with one context are concurrent. The hidden one must expire with the visible one.
+		// Two puts with the same context are concurrent, and reads return only the newer one. The
+		// Touch below must expire both.
 		first, err := team.Add(ctx, "cy")
 		d.must(nil, err)
 		d.must(team.Put(ctx, "cy", []byte("old"), client.WithContext(first.Context)))
@@ -227,8 +228,9 @@ func TestCollection(t *testing.T) {
 	})
 }
 
-// TestCounterSustainsOneShotIncrements sends 20 increments per second with default settings. They
-// exceed the limit of writers three times over, so only early watermark rounds and folding admit them.
+// TestCounterSustainsOneShotIncrements sends 20 increments per second with default settings, each
+// as a new writer. The total is three times MaxCounterWriters, so they succeed only if the cluster
+// runs watermark rounds early and folds finished writers into the counter's sum.
 func TestCounterSustainsOneShotIncrements(t *testing.T) {
 	long.Test(t)
 	withDataTypes(t, 3, func(d dataTypes) {

@@ -73,7 +73,7 @@ func startDirectReadCluster(t *testing.T) *directReadCluster {
 		pb.RegisterKVServer(server, n)
 		pb.RegisterClusterServer(server, n)
 		var serving sync.WaitGroup
-		serving.Go(func() { _ = server.Serve(n.listener) }) // it ends with Stop
+		serving.Go(func() { _ = server.Serve(n.listener) }) // returns when the server stops
 		t.Cleanup(func() { server.Stop(); serving.Wait() })
 	}
 	layout, err := ring.Plan(ring.PlanInput{Members: members, Partitions: 16, Replicas: 3, Version: 1})
@@ -101,7 +101,7 @@ func (c *directReadCluster) open(t *testing.T, opts ...client.Option) *client.Cl
 	if err != nil {
 		t.Fatal(err)
 	}
-	t.Cleanup(func() { _ = cl.Close() }) // it always succeeds
+	t.Cleanup(func() { _ = cl.Close() }) // Close never fails
 	for range c.nodes {
 		if got := value(t, cl); got != byGet {
 			t.Fatalf("the first gets open sessions: one came %s", got)
@@ -119,7 +119,7 @@ func (c *directReadCluster) resetCounts() {
 	}
 }
 
-// requestCounts returns the number of get, copy and digest requests across all nodes.
+// requestCounts returns the numbers of Get calls, full direct reads and digest reads on all nodes.
 func (c *directReadCluster) requestCounts(t *testing.T) (gets, copies, digests int32) {
 	t.Helper()
 	for _, n := range c.nodes {

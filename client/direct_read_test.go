@@ -19,8 +19,8 @@ import (
 	"github.com/starling-db/starling/test/memcluster"
 )
 
-// A get contacts as many owners as its consistency level requires. It reads a full copy from one
-// and digests from the rest.
+// A client-coordinated read contacts as many owners as its consistency level requires. It reads a
+// full copy from one and digests from the rest.
 func TestClientComparesCopies(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		nodes := startDirectReadCluster(t)

@@ -2,7 +2,7 @@ package client
 
 import "testing"
 
-// An error message uses the standard name of an operation whose Op value predates it.
+// Error messages describe a legacy Op value, such as "disturb", with the standard term.
 func TestErrorUsesOperationLabel(t *testing.T) {
 	e := &Error{Op: "disturb", Addr: "n1:7400", Message: "not allowed"}
 	if got, want := e.Error(), "inject fault at n1:7400: not allowed"; got != want {

@@ -29,7 +29,8 @@ func TestWaitersShareHeartbeats(t *testing.T) {
 	})
 }
 
-// A node that takes longer than the initial limit for every reply must not be abandoned forever.
+// WaitChange must succeed on a node whose replies all take longer than the initial heartbeat
+// timeout.
 func TestWaitChangeOnASlowNode(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		cluster := start(t, 1)

@@ -131,7 +131,7 @@ func TestHedge(t *testing.T) {
 	}
 }
 
-// The first attempt can still win after a hedge is sent. The losing attempt is canceled.
+// Whichever attempt replies first wins, and the other attempt is canceled.
 func TestHedgeCancelsLoser(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r := newHedgeRig(t)

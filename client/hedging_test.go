@@ -8,8 +8,8 @@ import (
 	"github.com/starling-db/starling/client"
 )
 
-// When one owner is slow, but not slow enough to be abandoned, some reads are hedged to a second
-// owner. Retries are disabled, so every extra request is a hedge.
+// When one owner is slow, but not slow enough to time out, some reads are hedged to a second owner.
+// Retries are disabled, so every extra request is a hedge.
 func TestReadsAreHedged(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		cluster := start(t, 3)

@@ -27,8 +27,8 @@ import (
 
 type dialFunc = func(context.Context, string) (net.Conn, error)
 
-// startNamed starts a cluster and returns a dial function for it. With old, the nodes behave like
-// those of earlier releases: they ignore the cluster id of a call and leave it out of the ring.
+// startNamed starts a cluster and returns a dial function for it. If old is true, the nodes act
+// like earlier releases: they ignore a call's cluster ID and omit theirs from Ring responses.
 func startNamed(t *testing.T, name string, n int, old bool) (*memcluster.Cluster, dialFunc) {
 	t.Helper()
 	cluster := memcluster.StartWith(t, func(c *config.Config) { c.Cluster = name }, strings.Split("a b c", " ")[:n]...)
@@ -104,7 +104,8 @@ func countItems(ctx context.Context, c *client.Client) (n int, err error) {
 	return n, nil
 }
 
-// useCluster writes 3 items per round through a session, a unary call and a batch, and reads them.
+// useCluster checks that c reads from and writes to the named cluster. For each i in [from, to), it
+// writes three items: over a session, as a unary call and in a batch.
 func useCluster(t *testing.T, c *client.Client, name string, from, to int) {
 	t.Helper()
 	for i := from; i < to; i++ {
@@ -182,7 +183,8 @@ func TestClientWithOnlyForeignNodes(t *testing.T) {
 	})
 }
 
-// Programs treat ErrPermission as permanent, so a stray address must not mask a transient outage.
+// Applications treat ErrPermission as permanent. During an outage the client must therefore return
+// ErrConnect, even if a seed that belongs to another cluster rejects the call.
 func TestForeignNodeDoesNotMaskAnOutage(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		shop, dialShop := startNamed(t, "shop", 1, false)

@@ -18,7 +18,7 @@ import (
 	"github.com/starling-db/starling/test/long"
 )
 
-// wholeNumber indexes values that are JSON numbers.
+// wholeNumber is an index field for items whose entire value is a JSON number.
 var wholeNumber = client.IndexField{Type: client.IndexNumber}
 
 func buildIndex(t *testing.T, x client.Indexes, name string, fields ...client.IndexField) {
@@ -95,7 +95,8 @@ func compareFields(kind client.IndexType, a, b string) int {
 	return x.Cmp(y)
 }
 
-// indexOracle evaluates queries on the listed fields without encoding terms.
+// indexOracle is a reference index over fields of the listed types. It compares field values
+// directly instead of encoding them.
 type indexOracle []client.IndexType
 
 func (o indexOracle) compare(a, b indexRow) (order int) {

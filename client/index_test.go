@@ -129,7 +129,8 @@ func TestIndexBuildResumesAfterRestart(t *testing.T) {
 		buildIndex(t, c.Indexes(bucket), "n", wholeNumber)
 		synctest.Wait()
 		indexed := rewindBuild(t, cluster.Nodes[0].Real().Store().Indexes())
-		_, err := c.Set(t.Context(), bucket, client.NewKey("0", ""), []byte("-1")) // also syncs the position
+		// This write also makes the build position durable.
+		_, err := c.Set(t.Context(), bucket, client.NewKey("0", ""), []byte("-1"))
 		noError(t, err)
 		wantBuilding(t, c, true)
 

@@ -31,7 +31,7 @@ func TestJSON(t *testing.T) {
 		now: want,
 		`{"Context":"","RequestID":"","Level":"default"}`: {},
 		`{"Level":"5"}`: {Level: Replicas(5)},
-		// An earlier release.
+		// The encoding that earlier releases wrote.
 		`{"Context":{},"RequestID":[1,2,3,4,5,6,112,8,128,0,0,0,0,0,0,0],"Level":-4}`: {
 			RequestID: id, Level: LocalQuorum,
 		},

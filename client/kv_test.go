@@ -165,7 +165,7 @@ func TestBuckets(t *testing.T) {
 			altered.Durability != client.DurabilityMemory {
 			t.Fatalf("%+v, %v", altered, err)
 		}
-		time.Sleep(time.Second) // until all nodes know of it
+		time.Sleep(time.Second) // let the change reach all nodes
 		buckets, err := c.ListBuckets(ctx)
 		if err != nil || len(buckets) != 2 || buckets[1].Name != "logs" {
 			t.Fatalf("%+v, %v", buckets, err)

@@ -29,7 +29,7 @@ func TestRequiredOwners(t *testing.T) {
 		call, bucket Level
 		want         int
 	}{
-		// The bucket had more replicas when its R was chosen.
+		// A bucket's R can exceed its number of owners if it had more replicas when R was set.
 		{Default, Quorum, 2}, {Default, All, 3}, {Default, One, 1}, {Default, Replicas(5), 3},
 		{Default, LocalQuorum, 0}, {Default, Default, 0}, {Default, invalidLevel, 0},
 		{Quorum, One, 2}, {All, One, 3}, {Two, One, 2}, {Replicas(3), One, 3}, {Replicas(4), One, 0},

@@ -9,7 +9,7 @@ import (
 	"github.com/starling-db/starling/client"
 )
 
-// Some options are supported only together with certain arguments.
+// Watch rejects the R option with default WatchOptions, whereas Put and Get accept both R and W.
 func TestOptionsThatDependOnArguments(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c, ctx := open(t, start(t, 1)), t.Context()

@@ -137,7 +137,7 @@ func TestOptionsAreSent(t *testing.T) {
 			case *pb.PutRequest:
 				seen[method] = true
 				o := r.GetOptions()
-				r.Options = nil // no bucket has five replicas here
+				r.Options = nil // the node would reject a level of five
 				return expect(o.GetW().GetReplicas() == 5 && o.GetMode() == pb.QuorumMode_QUORUM_MODE_STRICT &&
 					o.GetDurability() == pb.Durability_DURABILITY_MEMORY)
 			case *pb.GetRequest:

@@ -101,7 +101,8 @@ func TestScanSurvivesBrokenStreams(t *testing.T) {
 		fill(t, c)
 		var pages atomic.Int32
 		cluster.InterceptReplies(func(_ context.Context, method string, _ any) error {
-			// After the stream breaks, the first page may repeat an earlier empty page.
+			// Let two pages through between failures, because the first page of a resumed scan may
+			// repeat an empty page and make no progress.
 			if method == "Scan" && pages.Add(1)%3 == 0 {
 				return status.Error(codes.Unavailable, "the node is gone")
 			}

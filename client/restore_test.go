@@ -43,7 +43,8 @@ func startArchiving(
 	return cluster, c
 }
 
-// settingsOf returns a bucket without the fields that differ between a bucket and its restored copy.
+// settingsOf returns the bucket settings that a restore copies. They are all nil if the bucket does
+// not exist.
 func settingsOf(t *testing.T, c *client.Client, name string) (settings [8]any) {
 	t.Helper()
 	buckets, err := c.ListBuckets(t.Context())
@@ -104,7 +105,7 @@ func TestRestoresAreTasks(t *testing.T) {
 		if got, err := c.CancelTask(ctx, id); err != nil || got.State != client.TaskCancelled {
 			t.Errorf("cancel returned %+v, %v", got, err)
 		}
-		time.Sleep(5 * time.Second) // until every node knows
+		time.Sleep(5 * time.Second) // let the cancellation reach all nodes
 		if got := settingsOf(t, c, "canceled"); got[0] != nil {
 			t.Errorf("the bucket of a canceled restore exists: %v", got)
 		}

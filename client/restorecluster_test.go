@@ -71,7 +71,8 @@ func TestRestoreCluster(t *testing.T) {
 			t.Errorf("the adjustments of carts are %q", got)
 		}
 
-		// The second call adds the missing bucket at the same time, although the archive has advanced.
+		// A second call restores the dropped bucket to the first call's restore time, although the
+		// archive now has later writes.
 		noError(t, c.DropBucket(ctx, "carts"))
 		_, err = old.Set(ctx, "carts", client.NewKey("k", ""), []byte("later"))
 		noError(t, err)
@@ -96,7 +97,8 @@ func TestRestoreCluster(t *testing.T) {
 			t.Errorf("the settings of default are %v, want %v", settingsOf(t, c, "default"), want)
 		}
 
-		// With two clusters in the archive, a repeated call is confirmed, but nothing new is guessed.
+		// Once the archive holds two clusters, a call without a cluster ID still reports the
+		// finished restores, but fails as ambiguous if it would start a new one.
 		noError(t, c.SetArchiving(ctx, true))
 		time.Sleep(time.Minute)
 		if third, err := c.RestoreCluster(ctx, r); err != nil || len(third.Resumed) != 3 {
@@ -130,8 +132,8 @@ func TestRestoreClusterOnAnOlderNode(t *testing.T) {
 	})
 }
 
-// Damage that is found only while the data is read keeps the bucket closed. The default bucket cannot
-// be dropped, so repeating the call with AllowPartial must release its restore.
+// If a restore finds corrupt data midway, the bucket stays unavailable. The default bucket cannot
+// be dropped to start over, so repeating the call with AllowPartial must finish the restore.
 func TestRestoreClusterWithDamagedData(t *testing.T) {
 	configure := withArchive(t)
 	synctest.Test(t, func(t *testing.T) {

@@ -137,7 +137,7 @@ func TestRejectionAfterUnknownOutcome(t *testing.T) {
 		if !errors.Is(err, client.ErrOutcomeUnknown) || errors.Is(err, client.ErrUnavailable) {
 			t.Fatal(err)
 		}
-		// A client that has not seen that node fail yet.
+		// Use a new client, which has not seen that node fail.
 		for _, o := range open(t, cluster).BatchPut(t.Context(), bucket, []client.PutItem{{Key: key}}) {
 			if !errors.Is(o.Err, client.ErrOutcomeUnknown) || errors.Is(o.Err, client.ErrUnavailable) {
 				t.Fatal(o.Err)
@@ -280,7 +280,7 @@ func TestFastFailoverFromHungNode(t *testing.T) {
 			"delete": func(c *client.Client) error { _, err := c.Delete(t.Context(), bucket, key); return err },
 			"get":    func(c *client.Client) error { _, err := c.Get(t.Context(), bucket, key); return err },
 		} {
-			c := open(t, cluster) // one that has not seen the nodes hang yet
+			c := open(t, cluster) // a new client, which has not seen the nodes hang
 			begun := time.Now()
 			if err := do(c); err != nil {
 				t.Fatalf("%s: %v", name, err)

@@ -77,7 +77,8 @@ func (s *serverSide) serveAll() error {
 	}
 }
 
-// ignoreFirst returns a script that signals came on the first call and answers only later calls.
+// ignoreFirst returns a script that never answers the first call, but reports its arrival on the
+// channel. The script answers all later calls.
 func ignoreFirst(came chan<- bool) func(*serverSide) error {
 	return func(s *serverSide) error {
 		if _, _, err := s.next(); err != nil {
@@ -123,7 +124,7 @@ func newSessionRig(t *testing.T, scripts ...func(*serverSide) error) *sessionRig
 	server := grpc.NewServer()
 	pb.RegisterKVServer(server, r.node)
 	var served sync.WaitGroup
-	served.Go(func() { _ = server.Serve(l) }) // it ends with Stop
+	served.Go(func() { _ = server.Serve(l) }) // returns when the server stops
 	dial := func(ctx context.Context, _ string) (net.Conn, error) { return l.DialContext(ctx) }
 	conn, err := grpc.NewClient("passthrough:///memory",
 		grpc.WithTransportCredentials(insecure.NewCredentials()), grpc.WithContextDialer(dial))
@@ -175,7 +176,7 @@ func (r *sessionRig) wantGet(key string) {
 	}
 }
 
-// wantFailed checks the error of a call.
+// wantFailed checks err's code and reason, and whether it reports that the call may have been sent.
 func wantFailed(t *testing.T, err error, code codes.Code, reason string, sent bool) {
 	t.Helper()
 	if got := newError("", "", status.Convert(err)); err == nil || got.Code != code || got.Reason != reason ||

@@ -152,7 +152,7 @@ func TestSessionDeadline(t *testing.T) {
 			if err != nil {
 				return err
 			}
-			return errors.Join(s.answer(call), s.answer(other), s.serveAll()) // late, and dropped
+			return errors.Join(s.answer(call), s.answer(other), s.serveAll()) // first reply is late
 		})
 		// The call is sent but not answered.
 		ctx, cancel := context.WithTimeout(t.Context(), 50*time.Millisecond)

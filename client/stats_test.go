@@ -181,7 +181,7 @@ func TestStatsShowNodes(t *testing.T) {
 		want("one takes no requests", avoided(map[*memcluster.Node]string{owners[0]: "slow", owners[1]: "failed"})...)
 		cluster.SetLiveness(owners[0].Name, pb.Liveness_LIVENESS_DEAD)
 		cluster.SetLiveness(owners[2].Name, pb.Liveness_LIVENESS_SUSPECT)
-		time.Sleep(5 * time.Second) // for the next refresh, by the fake clock
+		time.Sleep(5 * time.Second) // wait for the next ring refresh
 		want("one is dead", avoided(map[*memcluster.Node]string{owners[0]: "dead", owners[2]: "suspect"})...)
 	})
 }

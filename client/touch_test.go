@@ -64,7 +64,8 @@ func (i ttlItem) touch(ttl time.Duration) (*client.Updated, error) {
 	return i.c.Touch(i.t.Context(), i.bucket, i.key, ttl)
 }
 
-// want checks that the item has exactly this value, or none if it is empty.
+// want checks the item's only value and its expiration time. An empty value means that the item
+// must be absent.
 func (i ttlItem) want(value string, expires time.Time) {
 	i.t.Helper()
 	r, err := i.c.Get(i.t.Context(), i.bucket, i.key)
@@ -114,7 +115,8 @@ func TestTouchRaces(t *testing.T) {
 	})
 }
 
-// A touch whose reply is lost, and whose TTL has passed before the retry, does not report an absent item.
+// If a Touch's reply is lost and the new TTL expires before the retry, Touch must return
+// ErrOutcomeUnknown instead of ErrNotFound.
 func TestTouchWithLostReply(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		cluster := start(t, 3)
@@ -213,7 +215,8 @@ func TestKeepTTL(t *testing.T) {
 	})
 }
 
-// The window of a rate limiter starts with its first request, however many follow.
+// Add with KeepTTL implements a fixed-window rate limiter: later increments do not extend the TTL
+// that the first one set.
 func TestKeepTTLCountsInAFixedWindow(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := open(t, start(t, 3))
@@ -231,7 +234,8 @@ func TestKeepTTLCountsInAFixedWindow(t *testing.T) {
 	})
 }
 
-// An older node does not know KV.Touch, and does not see the field keep.
+// Older nodes lack the Touch RPC and ignore a TTL's Keep field. Touch must fall back to a put, and
+// KeepTTL must fail with ErrUnsupported.
 func TestTTLOnOlderNodes(t *testing.T) {
 	eachPolicy(t, func(i ttlItem) {
 		var lost sync.Once
@@ -262,7 +266,8 @@ func TestTTLOnOlderNodes(t *testing.T) {
 	})
 }
 
-// A touch is a change: watchers get it, and a restore after the first expiration time has the value.
+// Watchers receive an event for a Touch, and a restore to a time after the original TTL still
+// contains the value.
 func TestTouchIsArchived(t *testing.T) {
 	configure := withArchive(t)
 	synctest.Test(t, func(t *testing.T) {

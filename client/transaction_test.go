@@ -19,7 +19,8 @@ import (
 	"github.com/starling-db/starling/test/memcluster"
 )
 
-// ledger is a cluster with two linearizable buckets, whose coordinators can stall after a step.
+// ledger is a test cluster with two linearizable buckets of account balances. It can stall a
+// transaction coordinator after a given protocol step.
 type ledger struct {
 	dataTypes
 	tx    client.Transactions
@@ -99,7 +100,7 @@ func TestTransactionIsAtomic(t *testing.T) {
 			l.Errorf("overdraft: got %v at action %d", err, at)
 		}
 		l.want("100", "")
-		// The aborted lock must not invalidate the context.
+		// The aborted transaction locked bob, which must not invalidate the context read before it.
 		l.must(l.tx.Write(l.Context(), []client.Action{bob.Put([]byte("1"), client.WithContext(absent.Context))}))
 		l.must(l.tx.Write(l.Context(), transfer(30)))
 		l.want("70", "31")
@@ -129,7 +130,8 @@ func TestTransactionIdempotency(t *testing.T) {
 		}
 		l.want("40", "60")
 
-		// A request ID keeps its rejection, but the token remains usable.
+		// A retry with a rejected request ID is rejected again, but the idempotency token can be
+		// reused with a new ID.
 		id, err := l.c.NewRequestID()
 		l.must(nil, err)
 		order = l.tx.WithToken("order-2")
@@ -174,7 +176,8 @@ func TestTransactionRejectsBadInput(t *testing.T) {
 	})
 }
 
-// With one node, a client-coordinated read has no digests to compare.
+// Reads of locked items return the committed values without waiting for a stalled transaction. The
+// single-node case covers client-coordinated reads that have no digests to compare.
 func TestReadsDoNotWaitForStalledCoordinator(t *testing.T) {
 	for step, want := range map[transaction.ProtocolStep][2]string{
 		transaction.StepLocked: {"100", ""}, transaction.StepCommitted: {"90", "10"},
@@ -216,7 +219,8 @@ func TestWriteAbortsOverdueTransaction(t *testing.T) {
 	})
 }
 
-// A read at level one ignores locks, so it shows whether recovery has applied one.
+// Lock recovery applies a committed transaction's writes while its coordinator is stalled. The test
+// reads at R=1, which ignores locks and so sees the new value only after recovery.
 func TestRecoveryAppliesLocks(t *testing.T) {
 	withLedger(t, 3, func(l *ledger) {
 		wait := l.stalled(transaction.StepCommitted, transfer(10))

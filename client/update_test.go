@@ -83,7 +83,8 @@ func TestUpdate(t *testing.T) {
 	})
 }
 
-// A concurrent write lands between the read and the write of an Update.
+// If another write lands between Update's read and write, Update resolves the resulting siblings
+// when it can, without calling the callback again.
 func TestUpdateWithConcurrentWriter(t *testing.T) {
 	for _, test := range []struct {
 		name     string

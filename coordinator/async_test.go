@@ -11,8 +11,8 @@ import (
 // own goroutine.
 type asyncAdapter struct{ running sync.WaitGroup }
 
-// enforceDeadline returns a context that enforces ctx's deadline. ctx may report one without having a
-// timer.
+// enforceDeadline returns a context that is canceled at ctx's deadline. The coordinator may pass a
+// context that reports a deadline but never expires.
 func enforceDeadline(ctx context.Context) (context.Context, context.CancelFunc) {
 	if d, ok := ctx.Deadline(); ok {
 		return context.WithDeadline(ctx, d)

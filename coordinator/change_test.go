@@ -325,7 +325,7 @@ func TestChangeWithoutAMajority(t *testing.T) {
 				c := newFakeCluster(t, 3)
 				item, places := c.item("k", 3)
 				change(t, places[0], request(item, 1, conditionalPut("0", Condition{})))
-				synctest.Wait() // until all owners have it
+				synctest.Wait() // let all owners accept the write
 				places[1].setFaults(0, true, false)
 				places[2].setFaults(0, true, false)
 				if taken {
@@ -463,9 +463,9 @@ func TestOvertakenChange(t *testing.T) {
 	})
 }
 
-// TestReportedStateIsChosen makes a round propose a refusal twice, because the first proposal
-// reaches only one owner. The second is based on a competing value that is never chosen. The caller
-// must get the chosen state, not that value.
+// TestReportedStateIsChosen checks that a refused conditional write returns the value that Paxos
+// chose. The first proposal of the refusal reaches only one owner, and the second is based on a
+// competing value that is never chosen. The caller must not see that value.
 func TestReportedStateIsChosen(t *testing.T) {
 	bubble(t, func(t *testing.T) {
 		c := newFakeCluster(t, 3)
@@ -525,8 +525,8 @@ func TestReportedStateIsChosen(t *testing.T) {
 	})
 }
 
-// TestChangeReevaluationFails fails the clock after a proposal was sent. The proposal takes effect,
-// so the error must not claim otherwise.
+// TestChangeReevaluationFails makes the clock fail after a proposal was sent. The proposal can
+// still take effect, so Change must return ErrOutcomeUnknown.
 func TestChangeReevaluationFails(t *testing.T) {
 	bubble(t, func(t *testing.T) {
 		c := newFakeCluster(t, 3)
@@ -581,9 +581,9 @@ func TestChangeWithSlowClock(t *testing.T) {
 	})
 }
 
-// TestChangeAfterAHighPromise covers an owner that, after repairing an item, has promised a ballot
-// ahead of all clocks, which other owners reject. While the other owners are up, no change to any
-// item may have to wait for the clocks to catch up.
+// TestChangeAfterAHighPromise has one owner promise a ballot far ahead of all clocks, as it does
+// after repairing an item. Owners reject such ballots, so the coordinator must use the other two
+// owners instead of outbidding it. No write to any item may wait for the clocks to catch up.
 func TestChangeAfterAHighPromise(t *testing.T) {
 	bubble(t, func(t *testing.T) {
 		c := newFakeCluster(t, 3)
@@ -675,8 +675,8 @@ func TestChangeDuringRebalance(t *testing.T) {
 		if _, err := nodesExcept(m.base, m.next)[0].coord.Change(t.Context(), request(m.item, 5, conditionalPut("x", Condition{}))); !errors.Is(err, ErrNotCoordinator) {
 			t.Errorf("an owner of the old layout coordinates: %v", err)
 		}
-		// The outcome of the other two changes is unknown to the caller. The acknowledged write
-		// must be present.
+		// The two increments that failed may or may not have been applied. The acknowledged one
+		// must have been.
 		if n, _ := parseNumber(&change(t, nodesExcept(m.next, m.base)[0],
 			request(m.item, 6, Change{IsIncrement: true, Delta: 1})).State.Versions[0], true); n < 3 || n > 5 {
 			t.Errorf("the number is %d after the move", n)

@@ -15,9 +15,9 @@ import (
 
 var errFull = errors.New("the disk is full")
 
-// TestChangeWhenOwnersCannotAccept checks that a change succeeds without owners that cannot vote or have
-// a full disk, if the rest are a majority, and otherwise fails immediately. The outcome is unknown
-// only if an owner may have accepted the change, which can happen when a prepared ballot skips the
+// TestChangeWhenOwnersCannotAccept uses owners that are rebuilding or have a full disk. A change
+// succeeds if the other owners are a majority, and otherwise fails immediately. Its outcome is
+// unknown only if an owner may have accepted it, which can happen when a prepared ballot skips the
 // prepare phase.
 func TestChangeWhenOwnersCannotAccept(t *testing.T) {
 	full, noVote := error(&CannotAcceptError{Err: errFull}), errors.New("the copy is being rebuilt")

@@ -154,7 +154,7 @@ func (n *fakeNode) replicas() *fakeReplicas {
 	}
 }
 
-// currentEpoch returns the node's current epoch.
+// currentEpoch returns the epoch set with setEpoch, or else the cluster's.
 func (n *fakeNode) currentEpoch() *ring.Epoch {
 	n.mu.Lock()
 	defer n.mu.Unlock()

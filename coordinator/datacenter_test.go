@@ -137,7 +137,8 @@ func TestDatacenterLevelsReportShortfall(t *testing.T) {
 	})
 }
 
-// TestLocalLevelsNeedLocalOwner uses N=1, so one of the datacenters has no owner.
+// TestLocalLevelsNeedLocalOwner checks that local consistency levels fail in a datacenter that has
+// no owner of the item. It uses N=1 to get such a datacenter.
 func TestLocalLevelsNeedLocalOwner(t *testing.T) {
 	bubble(t, func(t *testing.T) {
 		c := newFakeDatacenters(t)
@@ -333,8 +334,8 @@ func TestRemoteOwnersAreNotSlow(t *testing.T) {
 }
 
 // TestLocalLevelsWhileDatacentersAreNamed splits an unnamed datacenter into two named ones. During
-// the rebalance, a local quorum needs a quorum of all former owners and one of the future local
-// owners.
+// the rebalance, LocalQuorum needs both a quorum of all former owners and a quorum of the future
+// local owners.
 func TestLocalLevelsWhileDatacentersAreNamed(t *testing.T) {
 	bubble(t, func(t *testing.T) {
 		c := newFakeClusterIn(t, 6, "1", "2", "3", "1", "2", "3")

@@ -32,8 +32,8 @@ func (f *fakeForwarder) Classify(err error) FailureClass {
 
 func (f *fakeForwarder) RecordTrace(_ context.Context, t *Trace) { f.traces = append(f.traces, t) }
 
-// scriptedOperation ends one local attempt with each of errs. The result of an attempt is a trace
-// whose Epoch is the attempt's number.
+// scriptedOperation returns errs[i] from its ith local attempt. Each attempt also returns a trace
+// whose Epoch is the attempt's number, starting at 1.
 type scriptedOperation struct {
 	errs     []error
 	attempts uint64
@@ -48,7 +48,8 @@ func (op *scriptedOperation) startLocal(
 
 func (*scriptedOperation) trace(t *Trace) *Trace { return t }
 
-// timeoutForwarder reports every retryable failure as a timeout, which causes another pass.
+// timeoutForwarder reports every retryable failure as a timeout, so that the dispatcher tries the
+// candidate coordinators again.
 type timeoutForwarder struct{ fakeForwarder }
 
 func (f *timeoutForwarder) Classify(err error) FailureClass {

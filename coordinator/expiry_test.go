@@ -19,7 +19,7 @@ func expiring(seq byte, value string, ttl time.Duration) causal.State {
 	return createVersionOn(causal.State{}, causal.Actor(100)+causal.Actor(seq), time.Now().UnixMilli(), w)
 }
 
-// wallClock is the HLC of the bubble's time.
+// wallClock returns the current fake time as an HLC.
 func wallClock() causal.HLC { return causal.NewHLC(time.Now().UnixMilli(), 0) }
 
 // Get returns the timestamp at which to evaluate expiration and leaves filtering to the caller.

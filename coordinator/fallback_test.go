@@ -7,8 +7,8 @@ import (
 	"github.com/starling-db/starling/ring"
 )
 
-// TestReadsUseSameFallbacksAsWrites checks that a sloppy read that sees the same owners down as a
-// write did contacts the same fallback for each owner, also with several datacenters.
+// TestReadsUseSameFallbacksAsWrites checks that sloppy reads and writes choose the same fallback
+// for each down owner, even in a cluster with several datacenters.
 func TestReadsUseSameFallbacksAsWrites(t *testing.T) {
 	bubble(t, func(t *testing.T) {
 		c := newFakeClusterIn(t, 7, "eu/1", "eu/2", "eu/3", "us/1", "us/2", "us/3", "eu/1", "eu/2", "eu/3")

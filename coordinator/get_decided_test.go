@@ -12,8 +12,8 @@ import (
 	"github.com/starling-db/starling/ring"
 )
 
-// ResolveProposal notifies the archive both of a proposal that a majority accepted and of one that
-// no owner stored.
+// The coordinator calls ResolveProposal, which informs the backup archiver, both when a majority
+// accepts a proposal and when no owner stores it.
 func TestProposalsAreResolved(t *testing.T) {
 	bubble(t, func(t *testing.T) {
 		c := newFakeCluster(t, 3)

@@ -12,8 +12,8 @@ import (
 	"github.com/starling-db/starling/ring"
 )
 
-// overtaken sends req to the first owner and holds its proposal back until meanwhile has run on the
-// second owner. It returns the answer to that first attempt.
+// overtaken sends req to the first owner, but delays its proposal until the meanwhile callback has
+// run on the second owner. It returns the result of the delayed attempt.
 func overtaken(t *testing.T, places []*fakeNode, req ChangeRequest, meanwhile func(*fakeNode)) ChangeResult {
 	t.Helper()
 	replicas := places[0].replicas()
@@ -24,7 +24,7 @@ func overtaken(t *testing.T, places []*fakeNode, req ChangeRequest, meanwhile fu
 	) {
 		if v.Kind == register.Accept {
 			once.Do(func() {
-				time.Sleep(time.Millisecond) // the rival's ballot is higher
+				time.Sleep(time.Millisecond) // so that the competing ballot is higher
 				meanwhile(places[1])
 			})
 		}

@@ -39,7 +39,8 @@ func checkPaginationOmitsNoItems(t *testing.T, rng *rand.Rand) {
 		if w.Tombstone {
 			w.Context = join(places, at).Context()
 		}
-		w.TTL = []time.Duration{0, time.Hour, causal.MaxTTL}[rng.IntN(3)] // from 1970, so 1h has expired
+		// The versions date from 1970, so a TTL of one hour has expired.
+		w.TTL = []time.Duration{0, time.Hour, causal.MaxTTL}[rng.IntN(3)]
 		state := createVersionOn(join(places, at), causal.Actor(100+i), int64(2000+i), w)
 		skip := rng.IntN(4) // one owner misses it, or none
 		for j, n := range places {
@@ -170,8 +171,8 @@ func TestRangeRequiresOwner(t *testing.T) {
 	})
 }
 
-// An incomplete owner's page does not suffice. The next owner gets its own hedge delay before a
-// third is contacted.
+// A page from an owner that is still streaming the range does not satisfy a range read. The
+// coordinator asks a second owner, and waits a full hedge delay before it asks a third.
 func TestRangeGoesPastAnIncompleteOwner(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newFakeCluster(t, 3)

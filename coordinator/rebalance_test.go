@@ -17,13 +17,13 @@ import (
 type fakeRebalance struct {
 	*fakeCluster
 	item       causal.ItemKey
-	base, next []*fakeNode // owners
+	base, next []*fakeNode // the item's owners in each layout
 	both       []*fakeNode // owners in both layouts
 	from, to   *ring.Layout
 }
 
-// newFakeRebalance plans a layout for a prefix of the nodes and a next layout without the first
-// gone nodes. It finds an item with three replicas that keeps the given number of owners.
+// newFakeRebalance returns a cluster that is rebalancing from members[:before] to members[gone:].
+// It picks an item with three replicas; stay is the number of its owners that are in both layouts.
 func newFakeRebalance(t *testing.T, nodes, before, gone, stay int) *fakeRebalance {
 	t.Helper()
 	m := &fakeRebalance{fakeCluster: newFakeCluster(t, nodes)}

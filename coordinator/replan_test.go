@@ -110,8 +110,8 @@ func TestRebalanceStartsDuringWrite(t *testing.T) {
 	})
 }
 
-// Replanning terminates. The outcome is unknown if a version was created, and the error says that
-// another node must coordinate.
+// A coordinator stops replanning when it is no longer an owner or cannot get a newer epoch. A put
+// that has already created a version then reports an unknown outcome.
 func TestReplanningEnds(t *testing.T) {
 	bubble(t, func(t *testing.T) {
 		m := newStaleEpochRebalance(t, func(m *fakeRebalance) []*fakeNode { return nodesExcept(m.base, m.next)[:1] })

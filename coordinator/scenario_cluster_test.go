@@ -379,7 +379,7 @@ func (s *scenarioCluster) nameOf(d causal.Dot) string {
 	return s.versions[d]
 }
 
-// hintSender delivers the hints of a process and reports each delivery to note.
+// hintSender delivers a process's hints and reports each delivery to a callback.
 type hintSender struct {
 	p    *process
 	note func(target *scenarioNode, state causal.State, err error)
@@ -405,7 +405,7 @@ func (h hintSender) Send(ctx context.Context, target ring.NodeID, batch []hinted
 	return errs
 }
 
-// replay runs hinted handoff to the nodes that are up, and calls note for each delivery.
+// replay runs hinted handoff to the nodes that are up, and invokes the callback for each delivery.
 func (p *process) replay(note func(target *scenarioNode, state causal.State, err error)) {
 	sender := hintSender{p, note}
 	r := hinted.New(hinted.Options{
@@ -422,12 +422,12 @@ func (p *process) replay(note func(target *scenarioNode, state causal.State, err
 // 128, so that it encodes as a one-byte varint.
 const scenarioPartitions = 16
 
-// epochAt returns an epoch that follows an aborted rebalance of all partitions. The owners are
-// unchanged, but other nodes also counted between epochs changed-1 and changed. If changed is zero,
-// no partition has ever moved. The epoch is built from its encoding, because reaching such numbers
-// would take many rebalances.
+// epochAt returns the epoch with the given number, as if a rebalance of all partitions had been
+// aborted at epoch changed. The owners are the same, but requests planned before that epoch are
+// stale. If changed is zero, no partition has ever moved. The epoch is built from its encoding,
+// because reaching such numbers would take many rebalances.
 func (s *scenarioCluster) epochAt(number, changed uint64) *ring.Epoch {
-	const head, tail = 3, 4 // format, kind, number; two tables of one run of zeros
+	const head, tail = 3, 4 // in bytes: format, kind and number; two run-length-encoded zero tables
 	const cells = scenarioPartitions * ring.MaxReplicas
 	genesis := ring.AppendEpoch(nil, ring.Genesis(s.layout))
 	b := binary.AppendUvarint(genesis[:head-1:head-1], number)

@@ -10,8 +10,8 @@ import (
 	"github.com/starling-db/starling/ring"
 )
 
-// The archive receives a proposal from the proposing node, so that node must get it first, even if
-// it is not an owner and only completes another change.
+// The proposing node archives each proposal, so it must receive the Accept message first. That
+// holds even for a non-owner that only completes another node's unfinished write.
 func TestProposalReachesLocalNodeFirst(t *testing.T) {
 	for _, at := range []int{0, 4} {
 		bubble(t, func(t *testing.T) {

@@ -8,9 +8,9 @@ import (
 	"github.com/starling-db/starling/storage"
 )
 
-// A target is down for longer than the three-hour hint window of other stores, while the node that
-// holds the hints restarts repeatedly. The hints and their age stay visible, and all are delivered
-// in the end.
+// Hints never expire. The target stays down for longer than the three-hour hint window of other
+// stores, while the node with the hints restarts repeatedly. Stats must keep reporting the hints
+// and their age, and all must be delivered when the target returns.
 func TestHintsOutliveAnyOutage(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		g := newRig(t, nil)

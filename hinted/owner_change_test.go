@@ -13,8 +13,9 @@ import (
 	"github.com/starling-db/starling/storage"
 )
 
-// Hints whose owners have changed do not wait for a target that is down, because they may have
-// counted toward a quorum and the target may never return. Other hints wait.
+// If an item's owners have changed, its hint is redirected to the new owners even while the
+// original target is down: the write may have counted toward a quorum, and the target may never
+// return. Other hints wait for the target.
 func TestRedirectedHintsDoNotWaitForTarget(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var change atomic.Bool

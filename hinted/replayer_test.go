@@ -42,9 +42,9 @@ type rig struct {
 	down         map[ring.NodeID]bool
 	acceptedKeys map[ring.NodeID][]string // accepted sort keys, in order
 	sends        []time.Time
-	// refuse returns the delivery error for an item. If it is nil, all items are accepted. during
-	// runs while a batch is in flight, without mu held.
+	// refuse returns the delivery error for an item. If it is nil, all items are accepted.
 	refuse func(target ring.NodeID, h Handoff) error
+	// during runs while a batch is in flight, without mu held.
 	during func()
 
 	owner bool                    // the result of IsLocalOwner
@@ -87,7 +87,7 @@ func newRig(t *testing.T, tune func(*Options)) *rig {
 	return g
 }
 
-// bytesPerSecond is the handoff rate limit of a throttled rig.
+// bytesPerSecond is the handoff rate limit that withRateLimit sets.
 const bytesPerSecond = 100_000
 
 func withRateLimit(o *Options) {

@@ -32,7 +32,7 @@ func TestLogPositionsDetectRollback(t *testing.T) {
 	type disk struct {
 		log   uint64
 		known []byte // the encoded logPositions
-		lacks bool   // a position that the peer recorded is lost, still undetected
+		lacks bool   // the disk has an undetected rollback past a recorded position
 	}
 	found, sound := 0, 0
 	for range 200 {

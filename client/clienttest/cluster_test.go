@@ -63,7 +63,7 @@ func mustGet(t *testing.T, c *client.Client, want string, opts ...client.CallOpt
 	t.Helper()
 	ctx := timeoutContext(t)
 	r, err := c.Get(ctx, bucket, key, opts...)
-	for errors.Is(err, client.ErrQuorum) && ctx.Err() == nil { // as in put
+	for errors.Is(err, client.ErrQuorum) && ctx.Err() == nil { // retry spurious quorum errors
 		time.Sleep(10 * time.Millisecond)
 		r, err = c.Get(ctx, bucket, key, opts...)
 	}
@@ -264,7 +264,7 @@ func TestErrorsNameReplicas(t *testing.T) {
 	cluster := clienttest.Start(t, clienttest.Options{})
 	c := cluster.Client(client.MaxTries(1))
 	owners := cluster.Owners(bucket, key.Partition)
-	put(t, c, "one", client.W(client.All)) // all are connected
+	put(t, c, "one", client.W(client.All)) // establish connections to all owners
 	status, err := c.Status(timeoutContext(t))
 	if err != nil {
 		t.Fatal(err)

@@ -115,7 +115,7 @@ func FuzzOrder(f *testing.F) {
 	f.Fuzz(checkAllTypes)
 }
 
-// checkDecode checks that key is either rejected or the only encoding of its value.
+// checkDecode checks that key is either rejected or canonical: it re-encodes to the same bytes.
 func (c codec[T]) checkDecode(t *testing.T, key []byte) {
 	d := sortkey.NewDecoder(key)
 	v := c.decode(d)

@@ -37,9 +37,10 @@ func TestGetGoesPastAnIncompleteOwner(t *testing.T) {
 	wantGet(t, g, Agreed, Count{Required: 2, Received: 2, Live: 3})
 }
 
-// TestIncompleteOwnersExhaustive explores all orders of answers, failures and timeouts: with one
-// owner set, with fallbacks, during a rebalance, and with owners in another datacenter. Incomplete
-// owners and fallbacks are empty. The other owners hold the item if it exists.
+// TestIncompleteOwnersExhaustive checks reads while some owners are incomplete (still streaming
+// their ranges). It explores all orders of answers, failures and timeouts: with one owner set, with
+// fallbacks, during a rebalance, and with owners in another datacenter. Incomplete owners and
+// fallbacks are empty. The other owners hold the item if it exists.
 func TestIncompleteOwnersExhaustive(t *testing.T) {
 	plans := []GetPlan{
 		{N: 3, R: 1, NumCandidates: 4, NumOwners: 2},

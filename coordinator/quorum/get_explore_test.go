@@ -26,7 +26,7 @@ type getBounds struct {
 // Histories that reach the same state are explored once.
 //
 // A rejection is an immediate Fail, a lost message is Slow and then Fail, and a late answer is Slow
-// and then a reply. Each event comes before the verdict or, with after, following it. Any number of
+// and then a reply. Each event comes before the verdict or, optionally, after it. Any number of
 // the candidates may be owners. If some are fallbacks, one digest is the empty one, which fallbacks
 // alone cannot confirm.
 //
@@ -106,9 +106,9 @@ func exploreGet(t *testing.T, b getBounds, plan GetPlan) int {
 	return len(e.seen)
 }
 
-// checkStart verifies the initial reads. Among all replica sets that give R in each owner set, they
-// must maximize the owners' share, then minimize fallbacks, then minimize replicas. With one owner
-// set, they must be the first R candidates.
+// checkStart checks that the initial reads go to the best set of replicas that has R in each owner
+// set. The best set fills the most quorum slots with owners; ties go to fewer fallbacks, then to
+// fewer replicas. With one owner set, it must be the first R candidates.
 func checkStart(t *testing.T, plan GetPlan, actions []Action) {
 	t.Helper()
 	cost := func(set ReplicaSet) int {
@@ -200,8 +200,9 @@ func (e *getExplorer) visit(g *Get, h getHistory, late, failures int) bool {
 		for _, ev := range e.next(h, facts, late, failures) {
 			winnable = e.step(g, h, facts, ev, late, failures) || winnable
 		}
-		// If too few replicas remain to hold the merged state, the get reports failure only after
-		// it has computed that state and sent it to the reachable ones.
+		// The verdict must be ReadFailed exactly when the get can no longer succeed. The exception
+		// is a write-back with too few replicas left: the get fails only after it has merged the
+		// states and sent the result to the reachable replicas.
 		early := g.Verdict() == Conflict && !g.WriteBackStarted() || g.Verdict() == ReadPending &&
 			h.plan.needsImpossibleWriteBack(facts)
 		if lost := g.Verdict() == ReadFailed; lost == winnable && !early {
@@ -412,9 +413,9 @@ func checkActions(t *testing.T, h getHistory, before []replicaFacts, ev getEvent
 	}
 }
 
-// specSubstitute returns the replica to read instead of place, or -1 if there is none. It considers only
-// owner sets that have no member in fresh. It prefers owners to fallbacks, then replicas in more of
-// those sets, then the lowest index.
+// specSubstitute returns the replica to read instead of the given one, or -1 if there is none. It
+// skips owner sets that already have a member in fresh, the set of substitutes just chosen. It
+// prefers owners to fallbacks, then replicas in more of the remaining sets, then the lowest index.
 func (p GetPlan) specSubstitute(place int, fresh ReplicaSet, facts []replicaFacts) int {
 	best, most := -1, 0
 	for i, f := range facts {

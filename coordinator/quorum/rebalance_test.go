@@ -39,9 +39,9 @@ type rebalanceSim struct {
 	move     jointOwners
 	r, w     [2]int       // per owner set
 	holds    []ReplicaSet // the set of writes on each owner
-	promised ReplicaSet   // acknowledged, or returned by a read
+	promised ReplicaSet   // writes that were acknowledged or returned by a read
 	done     int
-	failing  int // a message fails with probability 1/failing
+	failing  int // one in this many messages fails
 }
 
 func newRebalanceSim(t *testing.T, rng *rand.Rand, seed uint64) *rebalanceSim {
@@ -137,7 +137,7 @@ func (w *rebalanceSim) put(write int, sides []OwnerSet) {
 	}
 }
 
-// get runs a read and checks that its result includes every write in w.promised.
+// get runs a read and checks that it returns every write that is guaranteed to be visible.
 func (w *rebalanceSim) get(plan GetPlan) {
 	g := NewGet(plan)
 	todo := g.Start()

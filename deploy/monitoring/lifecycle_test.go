@@ -26,8 +26,9 @@ type lifeCycle struct {
 	signals []signal
 }
 
-// signal is one series. Each phase repeats its pattern; recovered defaults to healthy. The patterns
-// of a counter are increments, and an absent sample resets it, as a restart does.
+// signal is one input series of an alert. Each phase repeats its pattern; recovered defaults to
+// healthy. For a counter, the pattern values are increments, and an absent sample resets the
+// counter as a restart does.
 type signal struct {
 	series                     string
 	healthy, faulty, recovered pattern
@@ -71,8 +72,8 @@ const (
 	gib          = 1 << 30
 )
 
-// renewals is the remaining life of an automatic certificate at intervals of 12 hours. Package certs
-// tests that nodes renew with 30 days left.
+// renewals is the remaining lifetime of an automatically renewed certificate, sampled every 12
+// hours. Nodes renew with 30 days left, which package certs tests.
 var renewals = ramp(90*days, -days/2, 121)
 
 var lifeCycles = []lifeCycle{
@@ -127,7 +128,8 @@ var lifeCycles = []lifeCycle{
 	{"StarlingDiskFullSoon", 5 * minute, 120, []signal{{ // compactions reclaim all growth; later, only part of it
 		"starling_disk_free_bytes", sawtooth(1000, -4, 0), sawtooth(1000, -10, -60), is(2000),
 	}}},
-	{"StarlingDiskFullSoon", 5 * minute, 120, []signal{{ // the disk is half-way to filling in 100 minutes
+	// Free space starts falling fast enough to run out in 100 minutes.
+	{"StarlingDiskFullSoon", 5 * minute, 120, []signal{{
 		"starling_disk_free_bytes", is(1000), then(hold(1000, 108), ramp(1000, -50, 12)), is(2000),
 	}}},
 	{"StarlingStorageFailed", minute, 20, []signal{ // the node is never scraped while its storage has failed
@@ -195,7 +197,8 @@ var lifeCycles = []lifeCycle{
 	{"StarlingDrillDue", 12 * hour, 70, single("starling_drill_age_seconds", ramp(0, days/2, 14), ramp(0, days/2, 70))},
 }
 
-// certificateCycle is a certificate whose renewal stops. Node b does not use TLS.
+// certificateCycle returns the life cycle of a certificate that stops being renewed. Node b does
+// not use TLS.
 func certificateCycle(alert string) lifeCycle {
 	return lifeCycle{alert, 12 * hour, 179, []signal{
 		{"starling_certificate_expires_seconds", renewals, ramp(90*days, -days/2, 179), nil},
@@ -205,7 +208,8 @@ func certificateCycle(alert string) lifeCycle {
 	}}
 }
 
-// caCycle is a CA that expires before the certificates that another tool issues with it.
+// caCycle returns the life cycle of a CA that nears expiry while an external tool keeps renewing
+// the node certificates.
 func caCycle(alert string) lifeCycle {
 	return lifeCycle{alert, 12 * hour, 179, []signal{
 		{"starling_certificate_expires_seconds", renewals, renewals, nil},

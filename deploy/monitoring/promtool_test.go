@@ -16,7 +16,7 @@ import (
 	"time"
 )
 
-// absent is the value of a series in a scrape that does not contain it.
+// absent marks a scrape from which the series is missing.
 var absent = math.NaN()
 
 // replay is a test of alert rules: promtool evaluates the rules over the samples and checks the
@@ -31,7 +31,8 @@ type replay struct {
 	expectations []string
 }
 
-// expect requires that exactly the given alerts fire at some time from sample first to sample last.
+// expect requires that the given alerts, and no others, fire between the sample indexes first and
+// last.
 func (r *replay) expect(first, last int, alerts ...string) {
 	var want []string
 	for _, name := range alerts {

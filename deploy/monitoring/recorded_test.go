@@ -38,8 +38,8 @@ func newRecorder(t *testing.T, c *proctest.Cluster) *recorder {
 	return r
 }
 
-// phase scrapes the nodes once and extends the samples over some minutes, during which the age of
-// a storage failure grows. It returns the indexes of the first and last sample.
+// phase scrapes the nodes once and repeats each sample for the given number of minutes. Only the
+// age of a storage failure keeps growing. It returns the indexes of the first and last sample.
 func (r *recorder) phase(minutes int) (first, last int) {
 	first, r.scrapes = r.scrapes, r.scrapes+minutes
 	for _, n := range r.c.Servers {

@@ -30,7 +30,7 @@ func TestProgram(t *testing.T) {
 	}
 	set("cart:1")
 	set("cart:2")
-	// A put without a context adds a sibling, which must not remove the cart from the copy.
+	// A put without a context adds a sibling. The program must still count that cart.
 	if _, err := c.Put(t.Context(), "carts", client.NewKey("cart:2", ""), []byte("1 pear")); err != nil {
 		t.Fatal(err)
 	}

@@ -14,14 +14,14 @@ import (
 	"github.com/starling-db/starling/storage"
 )
 
-// A restarted node asks its peers to cover changes that are spooled but not archived, because its
-// disk may be lost before they are uploaded.
+// A restarted node asks its peers to archive their copies of the changes that it has spooled but
+// not uploaded, because its disk may be lost before the upload.
 func TestResumeRequestsCoverForSpooledChanges(t *testing.T) {
 	second := func(n int64) causal.HLC { return causal.NewHLC(1_000_000+n*1000, 0).Boundary() }
 	for name, c := range map[string]struct {
 		complete           bool
 		archived, spooled  int64
-		endsAt, beginsFrom int64 // 0 means that no coverage is requested
+		endsAt, beginsFrom int64 // in seconds; an endsAt of 0 means that peers are not asked
 	}{
 		"killed":                               {false, 3, 5, 3, 5},
 		"stopped, and the archive had all":     {true, 5, 5, 0, 5},
@@ -59,8 +59,9 @@ func TestResumeRequestsCoverForSpooledChanges(t *testing.T) {
 	}
 }
 
-// A node that reported a live process as covered after a crash would let the frontier pass changes
-// that are not archived.
+// When a process that was presumed dead turns out to be alive, a node must durably retract its
+// takeover of that process's writes. Otherwise, after a crash, the archive frontier (the time up to
+// which all writes are archived) could pass unarchived changes.
 func TestRetractedCoverageSurvivesCrash(t *testing.T) {
 	open := func(fs vfs.FS) *Archiver {
 		store, err := storage.Open(storage.Options{Dir: "/data", FS: fs, CacheBytes: 1 << 20, MemTableBytes: 1 << 20})

@@ -13,8 +13,9 @@ import (
 	"github.com/starling-db/starling/internal/backup/spool"
 )
 
-// TestLongBacklogIsSplit covers a node that writes little during a long archive outage. If only
-// bytes limited a batch, its header could exceed the maximum size, and no upload would succeed again.
+// TestLongBacklogIsSplit checks that an upload batch is limited in files as well as bytes. A node
+// that writes little during a long archive outage spools many small files. In one batch, they could
+// exceed the maximum header size, and no upload would succeed again.
 func TestLongBacklogIsSplit(t *testing.T) {
 	second := func(n int) causal.HLC { return causal.NewHLC(int64(1_000_000+n*1000), 0).Boundary() }
 	s, err := spool.Open(spool.Options{FS: vfs.NewMem(), Dir: "spool", MaxPendingBytes: 1 << 30})

@@ -11,7 +11,8 @@ import (
 
 func id(n byte) ring.NodeID { return ring.NodeID{n} }
 
-// ledgerCluster simulates members whose ledgers exchange reports once a second.
+// ledgerCluster simulates members that exchange archive progress reports once a second. From them,
+// each member's ledger computes the frontier: the time up to which all writes are archived.
 type ledgerCluster struct {
 	t       *testing.T
 	now     time.Time
@@ -120,8 +121,8 @@ func TestDeadMemberChangesAreArchived(t *testing.T) {
 	}
 }
 
-// The successor of a killed process reports no more progress than its predecessor until all members
-// have taken over the predecessor's writes.
+// A node that restarts after a crash reports no progress beyond its killed process until all
+// members have taken over (archived their copies of) that process's writes.
 func TestRestartRequestsTakeover(t *testing.T) {
 	k := newLedgerCluster(t, 3)
 	next := newProgressLedger(id(3), 33)
@@ -180,7 +181,8 @@ func TestPartitionedMemberRejoinsFrontier(t *testing.T) {
 	}
 }
 
-// A dead member that has not reported since backups were enabled has written nothing.
+// A dead member that has not reported since backups were enabled has nothing to archive, so it
+// holds back the frontier only for a grace period.
 func TestDeadMemberThatNeverReported(t *testing.T) {
 	k := newLedgerCluster(t, 3)
 	delete(k.ledgers, id(3))
@@ -195,7 +197,8 @@ func TestDeadMemberThatNeverReported(t *testing.T) {
 	k.checkFrontier(1, 90, 0)
 }
 
-// An unresponsive member that gossip considers alive may hold writes of a dead member.
+// The frontier waits for an unresponsive member that gossip considers alive, because it may hold
+// unarchived writes of a dead member.
 func TestTakeoverWaitsForSlowMember(t *testing.T) {
 	k := newLedgerCluster(t, 5)
 	for _, l := range k.ledgers {
@@ -292,8 +295,8 @@ func TestOldTakeoversAreEvicted(t *testing.T) {
 	}
 }
 
-// A restarted peer lists a dead member until its own grace period ends, which is no evidence of a
-// partial network partition. A peer that keeps listing the member does reach it.
+// A restarted peer lists a dead member in its log headers until its grace period ends. That must
+// not be mistaken for a partial network partition, in which only the peer can reach the member.
 func TestPeerRestartIsNotAPartialPartition(t *testing.T) {
 	k := newLedgerCluster(t, 3)
 	partitioned := func() bool {

@@ -8,7 +8,8 @@ import (
 	"github.com/starling-db/starling/ring"
 )
 
-// A header must not claim objects of a process that has started but has uploaded nothing.
+// A log header's entry for a member must reflect only uploaded objects, even if the member has
+// restarted and reports later idle progress.
 func TestHeaderReportsOnlyUploadedObjects(t *testing.T) {
 	ids := []ring.NodeID{{1}, {2}}
 	l, peer := newProgressLedger(ids[0], 11), newProgressLedger(ids[1], 21)

@@ -29,7 +29,7 @@ func TestDescribeUsesOneRestorableTime(t *testing.T) {
 		RequiredHlc: uint64(fullBackupRequiredAt(state.Snapshot().Archiving)), Written: math.MaxUint32,
 		EndHlc: uint64(end),
 	})
-	// Describe reads the wall clock just after the restorable time.
+	// Describe reads the clock just after the restorable time, so finish the upload at that point.
 	a.o.Clock = causal.NewClock(func() time.Time { uploadLog(end); return now }, time.Second, 0)
 
 	for _, want := range []causal.HLC{before, end} {

@@ -12,8 +12,8 @@ import (
 	pb "github.com/starling-db/starling/proto/starling/v1"
 )
 
-// A change feed starts at a segment boundary after which the log is complete, or fails with the
-// reason.
+// resolveWatchStart returns a segment boundary from which the log has every change, or an error
+// that explains why the feed cannot start at the requested time.
 func TestWatchStart(t *testing.T) {
 	day := time.Date(2026, 5, 4, 12, 0, 0, 0, time.UTC)
 	on := func(begun time.Time) metadata.Archiving {

@@ -58,7 +58,7 @@ func serviceWithoutArchive(t *testing.T, now *time.Time) *Service {
 	})
 }
 
-// A watch outlasts short failures of a source, and ends with an error if the source keeps failing.
+// A watch survives brief failures to read a node's changes, but ends with an error if they persist.
 func TestWatchEndsWhenASourceKeepsFailing(t *testing.T) {
 	timeout, broken := context.DeadlineExceeded, rpcerr.NotReady("the spool is unreadable")
 	for name, c := range map[string]struct {
@@ -112,8 +112,8 @@ func TestWatchEndsWhenASourceKeepsFailing(t *testing.T) {
 	}
 }
 
-// A watch that cannot read its own node's spool reads the archive again whenever the node has
-// archived more, as it does for other members.
+// If a watch cannot read the local node's spool, it falls back to the archive whenever that node
+// has archived more changes, as it does for other members.
 func TestWatchFollowsItsOwnNodeInTheArchive(t *testing.T) {
 	now := time.Date(2026, 5, 4, 12, 0, 0, 0, time.UTC)
 	feed := serviceWithoutArchive(t, &now).Feed // it has no spool either

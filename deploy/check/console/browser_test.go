@@ -145,7 +145,8 @@ const controls = `[...document.querySelectorAll('a[href],button,summary,input,se
 // accessible name.
 func (b *browser) checkAccessibility() (faults []string) {
 	b.Helper()
-	// Keep the automatic refresh, even one in flight, from replacing the controls that were visited.
+	// Disable the page's automatic refresh, even one in flight, so that it cannot replace controls
+	// while the test tabs through them.
 	evaluate[bool](b, `Element.prototype.replaceChildren = () => {}, true`)
 	count := evaluate[int](b, `window.met = new Set(); document.activeElement.blur(); document.addEventListener('focusin', (e) => met.add(e.target)); `+controls+`.length`)
 	b.do(chromedp.KeyEvent(strings.Repeat(kb.Tab, count+3)))

@@ -183,7 +183,7 @@ func TestWipeAndRejoinCanBeDisabled(t *testing.T) {
 	}
 }
 
-// server returns the configuration of the second pod of a StatefulSet.
+// server validates a StatefulSet and returns the server configuration of its second pod.
 func server(t *testing.T, set *appsv1.StatefulSet) config.Config {
 	t.Helper()
 	check(t, &set.Spec.Template, "data")

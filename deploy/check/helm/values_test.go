@@ -127,7 +127,8 @@ func TestInvalidValues(t *testing.T) {
 	}
 }
 
-// TestUnknownValues checks that a key that earlier charts ignored causes a warning, not an error.
+// TestUnknownValues checks that an unknown key causes only a warning, so that values files that
+// earlier charts accepted keep working.
 func TestUnknownValues(t *testing.T) {
 	for values, want := range map[string]bool{"": false, "{replica: 5, storage: {mode: x}}": true} {
 		files, err := renderFiles(t, values)
@@ -138,7 +139,8 @@ func TestUnknownValues(t *testing.T) {
 	}
 }
 
-// TestPreviousValuesFile checks that the previous release's values file selects today's defaults.
+// TestPreviousValuesFile checks that the previous release's values.yaml renders the same objects as
+// the current defaults.
 func TestPreviousValuesFile(t *testing.T) {
 	release.Second.RequireCommit(t, root)
 	cmd := exec.Command("git", "show", release.Second.Commit+":deploy/helm/values.yaml")

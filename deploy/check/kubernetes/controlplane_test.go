@@ -35,7 +35,7 @@ import (
 type controlPlane struct {
 	dir       string
 	toolDir   string
-	addr      string // of the API server
+	addr      string // host:port of the API server
 	api       *coreclient.CoreV1Client
 	processes []*spawn.Process
 }
@@ -108,7 +108,7 @@ func (p *controlPlane) start() error {
 	ca, key, kubeconfig := p.path("apiserver.crt"), p.path("accounts.key"), "--kubeconfig="+p.path("kubeconfig")
 	if err := errors.Join(
 		p.writeCredentials(token),
-		// The executable of etcd is named after its package.
+		// The etcd binary is called "server", after its Go package.
 		p.run("server", "--data-dir="+p.path("etcd"), "--unsafe-no-fsync", "--listen-client-urls="+etcd,
 			"--advertise-client-urls="+etcd, "--listen-peer-urls="+etcdPeer,
 			"--initial-advertise-peer-urls="+etcdPeer, "--initial-cluster=default="+etcdPeer),

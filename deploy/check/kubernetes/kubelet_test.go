@@ -108,7 +108,7 @@ func (s *sandbox) start(ctx context.Context) (*exec.Cmd, error) {
 	if err != nil {
 		return nil, err
 	}
-	for i := range env { // a listener on all addresses gets the pod's address
+	for i := range env { // bind wildcard listeners to the pod's address
 		env[i] = strings.Replace(env[i], "_ADDR=:", "_ADDR="+s.ip+":", 1)
 	}
 	args := slices.Clone(c.Args)

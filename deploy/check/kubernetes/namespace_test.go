@@ -41,7 +41,7 @@ type namespace struct {
 
 	mu        sync.Mutex
 	sandboxes map[types.UID]*sandbox // includes those of deleted pods
-	held      string                 // see hold
+	held      string                 // name prefix of the pods that may not start
 	minReady  int                    // fewest ready nodes since watchAvailability
 }
 
@@ -201,7 +201,8 @@ func (ns *namespace) writeHosts() (err error) {
 		}
 		dirs, _ := filepath.Glob(ns.dir + "/pods/*/etc")
 		for _, dir := range dirs {
-			if os.WriteFile(dir+"/hosts.new", []byte(hosts), 0o600) == nil { // else the pod is being remounted
+			// The write fails if the pod is being remounted.
+			if os.WriteFile(dir+"/hosts.new", []byte(hosts), 0o600) == nil {
 				if renameErr := os.Rename(dir+"/hosts.new", dir+"/hosts"); !errors.Is(renameErr, os.ErrNotExist) {
 					err = errors.Join(err, renameErr)
 				}
@@ -211,7 +212,7 @@ func (ns *namespace) writeHosts() (err error) {
 	return err
 }
 
-// serve forwards each connection to a port of the Service to a ready node.
+// serve emulates one port of the Service: it forwards each connection to a random ready node.
 func (ns *namespace) serve(ctx context.Context, port string) {
 	listener, err := net.Listen("tcp", ns.serviceIP()+":"+port)
 	if err != nil {

@@ -24,10 +24,11 @@ import (
 
 // This file contains helpers that act on a namespace as an operator or an application would.
 
-// The images. newImage is the chart's default.
+// newImage is built from this tree and is the chart's default. oldImage is the previous release.
 const newImage, oldImage = "registry.example/starling:dev", "registry.example/starling:old"
 
-// buildImages builds this tree and the previous release, whose sources stay in the directory old.
+// buildImages builds the binaries of this tree and of the previous release. It leaves that
+// release's sources in the directory "old".
 var buildImages = sync.OnceValue(func() error {
 	return errors.Join(
 		proctest.Build(root, "cmd/starling", plane.path("starling")),
@@ -43,12 +44,12 @@ func images(t *testing.T) map[string]string {
 	}
 	return map[string]string{
 		newImage: plane.path("starling"), oldImage: plane.path("starling-old"),
-		"registry.example/starling:1.2.0": plane.path("starling"), // in the documentation
+		"registry.example/starling:1.2.0": plane.path("starling"), // the tag that the docs use
 	}
 }
 
-// shell runs a script with helm, kubectl and starling in its path. The working directory has this
-// tree's deploy directory, and the previous release's as old.
+// shell runs a script with helm, kubectl and starling in its PATH. In its working directory,
+// "deploy" links to this tree's deploy directory and "old" to the previous release's.
 func (ns *namespace) shell(script string) (string, error) {
 	work := filepath.Join(ns.dir, "work")
 	if err := os.Mkdir(work, 0o700); err == nil {

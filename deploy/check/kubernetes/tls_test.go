@@ -75,7 +75,8 @@ func TestInstallWithTLS(t *testing.T) {
 		_ = conn.Close()
 	}
 
-	// Without the CA, the controller must not start a new one, which would lock out all clients.
+	// If the CA's Secret is deleted, the controller must not create a new CA, which would lock out
+	// all clients.
 	ns.run("kubectl delete secret starling-ca; kubectl rollout restart deployment/starling-controller")
 	ns.await("the controller reports the missing CA", func() bool {
 		return ns.logged("starling-controller", "the Secret starling-ca is missing")
@@ -123,8 +124,8 @@ func (ns *namespace) awaitIsolated(pod string) {
 	})
 }
 
-// TestStalledTLSStep checks that the chart validates a TLS mode against the pods, and not against a
-// revision that has not reached them.
+// TestStalledTLSStep checks that the chart validates a change of TLS mode against the mode that the
+// pods run, not that of a revision whose rollout has stalled.
 func TestStalledTLSStep(t *testing.T) {
 	ns := newNamespace(t)
 	ns.run(install)
@@ -159,7 +160,8 @@ func TestStalledRollout(t *testing.T) {
 	wantReady(t, minReady(), 4)
 }
 
-// createTwoCAs creates the Secrets certs and other, and returns the admin certificate of certs.
+// createTwoCAs stores two unrelated CAs in the Secrets "certs" and "other". It returns a client
+// option with the admin certificate from "certs".
 func (ns *namespace) createTwoCAs() client.Option {
 	ns.t.Helper()
 	ns.run(`for dir in certs other; do
@@ -172,8 +174,9 @@ func (ns *namespace) createTwoCAs() client.Option {
 	return client.WithTLS(config)
 }
 
-// TestChangeCA checks that a revision with another CA stops at its first pod, although that pod
-// becomes ready. It then moves the release's CA to tls.enabled, as the documentation describes.
+// TestChangeCA checks that a rollout with the wrong CA stops at its first pod, although that pod
+// becomes ready. It then follows the documentation to migrate from tls.secret to tls.enabled with
+// the same CA.
 func TestChangeCA(t *testing.T) {
 	ns := newNamespace(t)
 	admin := ns.createTwoCAs()

@@ -25,7 +25,8 @@ func wantReady(t *testing.T, got, want int) {
 	}
 }
 
-// TestUpgradeWithZones takes a release of the previous chart to this chart, and then to this image.
+// TestUpgradeWithZones installs the previous release in three zones, then upgrades the chart and
+// the image in turn. At most one node may be down at a time.
 func TestUpgradeWithZones(t *testing.T) {
 	ns := newNamespace(t)
 	ns.run(installOld + threeZones)
@@ -42,7 +43,8 @@ func TestUpgradeWithZones(t *testing.T) {
 	finish()
 }
 
-// TestRollbackAfterScalingUp also starts nodes on the volumes of nodes that have left.
+// TestRollbackAfterScalingUp checks that a rollback removes the added nodes from the ring, and that
+// a later scale-up can reuse their volumes.
 func TestRollbackAfterScalingUp(t *testing.T) {
 	ns := newNamespace(t)
 	ns.run(install)
@@ -61,7 +63,8 @@ func TestRollbackAfterScalingUp(t *testing.T) {
 	finish()
 }
 
-// TestAtomicRollback fails an upgrade after its new node has joined.
+// TestAtomicRollback fails an upgrade after its new node has joined. Helm's automatic rollback must
+// remove that node from the ring.
 func TestAtomicRollback(t *testing.T) {
 	ns := newNamespace(t)
 	ns.run(install)
@@ -82,7 +85,8 @@ func TestAtomicRollback(t *testing.T) {
 	finish()
 }
 
-// TestRepair repairs a release that never ran, and then one that an upgrade broke.
+// TestRepair checks that helm upgrade can fix a release that never started, and one that an earlier
+// upgrade broke.
 func TestRepair(t *testing.T) {
 	ns := newNamespace(t)
 	ns.run("helm install starling deploy/helm" + threeZones + brokenSetting)
@@ -103,7 +107,7 @@ func TestRepair(t *testing.T) {
 	finish()
 }
 
-// TestUpgradeWaitsForDownPod changes the release while the pod with the lowest ordinal is down.
+// TestUpgradeWaitsForDownPod checks that an upgrade stops no other node while starling-0 is down.
 func TestUpgradeWaitsForDownPod(t *testing.T) {
 	ns := newNamespace(t)
 	ns.run(install)

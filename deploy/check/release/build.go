@@ -23,7 +23,7 @@ func (p platform) String() string { return p.os + "-" + p.arch }
 
 var platforms = []platform{{"linux", "amd64"}, {"linux", "arm64"}, {"darwin", "arm64"}, {"darwin", "amd64"}}
 
-// release is one version of one commit.
+// release describes the version and commit being packaged.
 type release struct {
 	version string
 	root    string    // repository root

@@ -21,8 +21,8 @@ import (
 // file is a file included in the packages.
 type file struct {
 	from string
-	// installed is the path in a .deb or .rpm, and archived is the path in a tarball. An empty path
-	// omits the file from that format.
+	// The file's paths in a .deb or .rpm, and in a tarball. An empty path omits the file from that
+	// format.
 	installed, archived string
 	mode                os.FileMode
 	// isConfig marks a configuration file whose local edits survive an upgrade.
@@ -97,7 +97,7 @@ func (r *release) pack(ctx context.Context, p platform, dir string) error {
 	return nil
 }
 
-// archive writes all files into a directory of a .tar.gz.
+// archive writes a platform's .tar.gz, with all files under one top-level directory.
 func (r *release) archive(p platform, shipped []file, dir string) error {
 	name := fmt.Sprintf("starling-%s-%s", r.version, p)
 	return create(filepath.Join(dir, name+".tar.gz"), func(w io.Writer) error {

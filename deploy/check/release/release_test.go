@@ -22,7 +22,7 @@ import (
 // go build.
 var testPlatforms = []platform{{"linux", runtime.GOARCH}}
 
-// packages is the directory of the built packages, and unpacked holds the contents of the .deb.
+// The directories of the built packages and of the extracted .deb.
 var packages, unpacked string
 
 func TestMain(m *testing.M) {

@@ -92,7 +92,8 @@ func TestTimerCommands(t *testing.T) {
 		}
 	}
 
-	// A directory has no locks, so the error shows that prune received the flag.
+	// A directory archive does not support object locks, so this error proves that prune received
+	// the flag.
 	vars["PRUNE_FLAGS"] = "--lock 14d"
 	out, err := serviceCommand(t, "starling-prune", vars).CombinedOutput()
 	if err == nil || !strings.Contains(string(out), "--lock requires an S3 bucket") {
