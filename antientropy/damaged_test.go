@@ -55,7 +55,7 @@ func TestDamagedItems(t *testing.T) {
 		if k.Sort = []byte("lacked"); i < 8 {
 			for on, s := range p.stores {
 				if state, err := s.Get(t.Context(), k); err != nil || len(state.Versions) != 1 {
-					t.Errorf("the one beside item %d on %d: %v, %v", i, on, state, err)
+					t.Errorf("the neighbor of item %d on %d: %v, %v", i, on, state, err)
 				}
 			}
 		}
@@ -80,19 +80,19 @@ func TestDamagedItems(t *testing.T) {
 		s := p.stores[i%2]
 		var corrupt *storage.CorruptRecordError
 		if _, err := s.Get(t.Context(), k); !errors.As(err, &corrupt) {
-			t.Errorf("item %d has a vote: %v", i, err)
+			t.Errorf("quarantined item %d: got %v, want CorruptRecordError", i, err)
 		}
 		// Anti-entropy has already restored the data. Repair only readmits the item to quorums.
 		if ok, err := s.Quarantine().Repair(t.Context(), storage.RepairRequest{Key: k}); err != nil || !ok {
 			t.Fatal(ok, err)
 		}
 		if state, err := s.Get(t.Context(), k); err != nil || len(state.Versions) != 1 {
-			t.Errorf("item %d was mended to %v, %v", i, state, err)
+			t.Errorf("item %d was repaired to %v, %v", i, state, err)
 		}
 	}
 	for _, k := range aside {
 		if slices.Contains(look(), fmt.Sprint(k)) {
-			t.Errorf("%q differs after it was mended", k.Partition)
+			t.Errorf("%q differs after it was repaired", k.Partition)
 		}
 	}
 }
@@ -119,13 +119,13 @@ func TestCorruptAfterListing(t *testing.T) {
 	torn := corruptingStore{p.stores[0], storage.AppendKey(nil, k)}
 	p.o.Store = torn
 	if report := p.sync(); report.Pushed != 1 {
-		t.Errorf("asking: %+v", report)
+		t.Errorf("initiator: %+v", report)
 	}
 	leaf := uint32(storage.LeafOf(k.Token))
 	answer, err := Responder{Store: torn, Plan: p.plan}.CompareItems(t.Context(), &pb.CompareItems{
 		N: 3, Partition: uint32(k.Token >> (64 - partitionBits)), FirstLeaf: leaf, LastLeaf: leaf,
 	})
 	if err != nil || len(answer.Items) != 1 || len(answer.Lacks) != 0 {
-		t.Errorf("answering: %+v, %v", answer, err)
+		t.Errorf("responder: %+v, %v", answer, err)
 	}
 }

@@ -98,7 +98,7 @@ func TestRound(t *testing.T) {
 			var doubtful []uint32
 			for _, p := range pair.Partitions {
 				if before[GroupPartition{pair.Group, p}] {
-					t.Fatalf("%v is compared in vain", p)
+					t.Fatalf("%v is synced although it has already failed", p)
 				}
 			}
 			switch {
@@ -138,7 +138,7 @@ func TestRound(t *testing.T) {
 			for i, p := range raise.Parts {
 				told[p]++
 				if raise.GCThresholds[i] != floors[p] {
-					t.Fatalf("purge level %v, the lowest floor is %v", raise.GCThresholds[i], floors[p])
+					t.Fatalf("GC threshold is %v, want the lowest watermark %v", raise.GCThresholds[i], floors[p])
 				}
 			}
 		}
@@ -153,12 +153,12 @@ func TestRound(t *testing.T) {
 				raised++
 			}
 			if told[s.GroupPartition] != want || bad != wrong[s.GroupPartition] {
-				t.Fatalf("%d owners are told of %v, want %d; failed: %q", told[s.GroupPartition], s.GroupPartition, want, failed[s.GroupPartition])
+				t.Fatalf("%d owners got an update for %v, want %d; failed: %q", told[s.GroupPartition], s.GroupPartition, want, failed[s.GroupPartition])
 			}
 		}
 	}
 	if raised < 500 || kept < 500 {
-		t.Errorf("%d parts were raised and %d not", raised, kept)
+		t.Errorf("too little coverage: %d partitions advanced and %d did not", raised, kept)
 	}
 }
 
@@ -285,7 +285,7 @@ func TestScheduleAllAt(t *testing.T) {
 			c.mu.Lock()
 			for _, s := range c.parts {
 				if c.advanceCounts[s.GroupPartition] != rounds*len(s.Owners) {
-					t.Errorf("%d owners of %v were told, want %d times %d", c.advanceCounts[s.GroupPartition], s.GroupPartition, rounds, len(s.Owners))
+					t.Errorf("%d owners of %v advanced their watermarks, want %d times %d", c.advanceCounts[s.GroupPartition], s.GroupPartition, rounds, len(s.Owners))
 				}
 			}
 			c.mu.Unlock()
@@ -317,7 +317,7 @@ func TestRounds(t *testing.T) {
 		}
 		for _, s := range c.parts {
 			if all[s.GroupPartition] != len(s.Owners) {
-				t.Errorf("%d owners of %v were told", all[s.GroupPartition], s.GroupPartition)
+				t.Errorf("%d owners of %v advanced their watermarks", all[s.GroupPartition], s.GroupPartition)
 			}
 		}
 		gone := nodeNumber(2)
@@ -334,11 +334,11 @@ func TestRounds(t *testing.T) {
 				held++
 			}
 			if all[s.GroupPartition] != want {
-				t.Errorf("with a node away %d owners of %v were told, want %d", all[s.GroupPartition], s.GroupPartition, want)
+				t.Errorf("with a node down, %d owners of %v advanced their watermarks, want %d", all[s.GroupPartition], s.GroupPartition, want)
 			}
 		}
 		if back := r.Failures(); len(back) != held || held == 0 || held == len(c.parts) {
-			t.Errorf("%d setbacks, %d parts are held up", len(back), held)
+			t.Errorf("%d failures for %d blocked partitions", len(back), held)
 		}
 		c.mu.Lock()
 		c.downNodes[gone] = false
@@ -352,11 +352,11 @@ func TestRounds(t *testing.T) {
 				want = len(s.Owners)
 			}
 			if all[s.GroupPartition] != want {
-				t.Errorf("once it is back %d owners of %v were told, want %d", all[s.GroupPartition], s.GroupPartition, want)
+				t.Errorf("after the node recovered, %d owners of %v advanced their watermarks, want %d", all[s.GroupPartition], s.GroupPartition, want)
 			}
 		}
 		if len(r.Failures()) != 0 {
-			t.Errorf("setbacks are left: %v", r.Failures())
+			t.Errorf("failures remain: %v", r.Failures())
 		}
 	})
 }

@@ -31,7 +31,7 @@ func TestRunner(t *testing.T) {
 			t.Errorf("after the start: %+v", got)
 		}
 		if got := pass(60 * time.Minute); got.Sessions < 6 || got.Sessions > 8 {
-			t.Errorf("after an hour: %d exchanges", got.Sessions)
+			t.Errorf("after an hour: %d sessions", got.Sessions)
 		}
 		broken := errors.New("broken")
 		p.fail(func() error { return broken })
@@ -46,7 +46,7 @@ func TestRunner(t *testing.T) {
 		p.down.Store(true)
 		before = r.Stats()
 		if got := pass(time.Hour); got.Sessions != before.Sessions {
-			t.Error("exchanges with a node that is down")
+			t.Error("started a session with a node that is down")
 		}
 		p.down.Store(false)
 		r.ScheduleNow(responderID)
@@ -54,7 +54,7 @@ func TestRunner(t *testing.T) {
 			t.Errorf("after it came back: %+v, before %+v", got, before)
 		}
 		if oldest, ok := r.OldestSyncTime(); !ok || time.Since(oldest) > 3*time.Second {
-			t.Errorf("the oldest exchange is of %v", oldest)
+			t.Errorf("OldestSyncTime = %v", oldest)
 		}
 		cancel()
 		running.Wait()
@@ -71,7 +71,7 @@ func TestRunnerOff(t *testing.T) {
 			t.Errorf("%+v", r.Stats())
 		}
 		if _, err := r.Sync(t.Context(), responderID, Scope{}); err != nil {
-			t.Errorf("one that is asked for: %v", err)
+			t.Errorf("manual session: %v", err)
 		}
 	})
 }
@@ -115,19 +115,19 @@ func TestWindow(t *testing.T) {
 			t.Errorf("outside of the window: %+v", got)
 		}
 		if _, err := r.Sync(t.Context(), responderID, Scope{Partitions: []int{0}}); err != nil || r.Stats().Sessions != 1 {
-			t.Errorf("one that is asked for: %v", err)
+			t.Errorf("manual session: %v", err)
 		}
 		open.Store(true)
 		got := pass(time.Minute)
 		if open.Load() || got.Sessions != 2 || got.FailedSessions != 0 || got.Fetched+got.Pushed == 0 ||
 			got.Fetched+got.Pushed == 20 {
-			t.Errorf("one that was stopped: %+v after %d looks", got, looks.Load())
+			t.Errorf("interrupted session: %+v after %d window checks", got, looks.Load())
 		}
 		if oldest, _ := r.OldestSyncTime(); time.Since(oldest) < time.Minute || responderSchedule(r).lastErr != nil {
 			t.Errorf("%+v", responderSchedule(r))
 		}
 		if again := pass(time.Hour); again.Sessions != got.Sessions {
-			t.Errorf("it went on: %+v", again)
+			t.Errorf("sessions ran after the window closed: %+v", again)
 		}
 		open.Store(true)
 		if got := pass(2 * time.Second); got.Sessions != 3 || time.Since(responderSchedule(r).lastSuccess) > 2*time.Second {

@@ -56,7 +56,7 @@ func TestForBucket(t *testing.T) {
 	}
 	for _, s := range []Scope{{DryRun: true}, {Partitions: []int{1}}, {Bucket: 1}} {
 		if s.isFullRepair() {
-			t.Errorf("%+v is all", s)
+			t.Errorf("%+v counts as a full repair", s)
 		}
 	}
 }

@@ -109,7 +109,7 @@ func (p *pair) Call(ctx context.Context, _ ring.NodeID, epoch uint64, req *pb.Pe
 		return nil, err
 	}
 	if epoch != p.plan.Epoch {
-		p.t.Errorf("a question of epoch %d", epoch)
+		p.t.Errorf("request has unexpected epoch %d", epoch)
 	}
 	reply, err := respond(ctx, Responder{Store: p.stores[1], Plan: p.plan, StaleHandler: p}, req)
 	if items := reply.GetCompareItems(); items != nil && p.mutateReply != nil {
@@ -242,7 +242,7 @@ func TestSessionConverges(t *testing.T) {
 			for _, item := range items {
 				k, _ := storage.DecodeRangeKey(bucket, item.Key)
 				if item.State.Digest() != want[fmt.Sprint(k)].Digest() {
-					t.Errorf("seed %d: %v holds something else than the join of all", seed, k)
+					t.Errorf("seed %d: %v differs from the merge of all writes", seed, k)
 				}
 				delete(want, fmt.Sprint(k))
 			}
@@ -251,7 +251,7 @@ func TestSessionConverges(t *testing.T) {
 			t.Errorf("seed %d: %d items are lost", seed, len(want))
 		}
 		if report := p.sync(); report.Fetched+report.Pushed+report.Leaves > 0 || p.messageCount != 1 {
-			t.Errorf("seed %d: a second exchange: %+v in %d messages", seed, report, p.messageCount)
+			t.Errorf("seed %d: second session: %+v in %d messages", seed, report, p.messageCount)
 		}
 	}
 }
@@ -272,7 +272,7 @@ func TestSessionSendsOnlyDifferences(t *testing.T) {
 		t.Errorf("%+v", report)
 	}
 	if report.Bytes < lost*1000 || int64(report.Bytes)+p.sent > 2*lost*1000 {
-		t.Errorf("%d bytes of states and %d beside them for %d bytes that were lost", report.Bytes, p.sent, lost*1000)
+		t.Errorf("%d bytes of states and %d of overhead for %d bytes that were lost", report.Bytes, p.sent, lost*1000)
 	}
 	p.requireEqual()
 	p.sync()
@@ -371,14 +371,14 @@ func TestInvalidReplies(t *testing.T) {
 	foreign := itemKey(bucketA, "elsewhere", "")
 	for name, meddle := range map[string]func(*pb.CompareItemsReply){
 		"an item of another leaf": func(a *pb.CompareItemsReply) { a.Items[0].Key = storage.AppendKey(nil, foreign)[1:] },
-		"a token that is not its own": func(a *pb.CompareItemsReply) {
+		"a token that does not match the key": func(a *pb.CompareItemsReply) {
 			k, _ := decodeKey(a.Items[0].Key)
 			k.Token ^= 1
 			a.Items[0].Key = storage.AppendKey(nil, k)[1:]
 		},
-		"a malformed key":          func(a *pb.CompareItemsReply) { a.Items[0].Key = []byte("x") },
-		"an item twice":            func(a *pb.CompareItemsReply) { a.Items = append(a.Items, a.Items[0]) },
-		"an answer without an end": func(a *pb.CompareItemsReply) { a.Through = []byte{} },
+		"a malformed key":       func(a *pb.CompareItemsReply) { a.Items[0].Key = []byte("x") },
+		"an item twice":         func(a *pb.CompareItemsReply) { a.Items = append(a.Items, a.Items[0]) },
+		"an empty page end key": func(a *pb.CompareItemsReply) { a.Through = []byte{} },
 	} {
 		t.Run(name, func(t *testing.T) {
 			p := newPair(t)

@@ -57,7 +57,7 @@ func TestGoldenPurged(t *testing.T) {
 	for _, wrong := range []string{"02ac02ac0200", "02ac02ad0200", "02000000", "02ac02"} {
 		raw, _ := hex.DecodeString(wrong)
 		if s, err := DecodeState(raw); err == nil {
-			t.Errorf("%s was taken for %s", wrong, show(s))
+			t.Errorf("invalid input %s decoded as %s", wrong, show(s))
 		}
 	}
 }
@@ -96,7 +96,7 @@ func TestGoldenPaxosMeta(t *testing.T) {
 	none.Paxos = &PaxosMeta{}
 	for _, wrong := range []State{state(v, later), state(none)} {
 		if _, err := DecodeState(AppendState(nil, wrong)); err == nil {
-			t.Errorf("%+v was taken", wrong.Versions)
+			t.Errorf("invalid state %+v was accepted", wrong.Versions)
 		}
 	}
 }
@@ -130,7 +130,7 @@ func TestDecodedValuesAliasTheInput(t *testing.T) {
 		t.Fatal("the value was copied")
 	}
 	if cap(v) != len(v) {
-		t.Fatal("an append to the value would write into its neighbour")
+		t.Fatal("an append to the value would write into the bytes after it")
 	}
 }
 

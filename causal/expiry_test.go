@@ -49,17 +49,17 @@ func TestExpiredBoundary(t *testing.T) {
 	at := NewHLC(5000, 0)
 	v := Version{Dot: Dot{1, NewHLC(1000, 0)}, ExpiresAt: at}
 	if v.Expired(0) || v.Expired(at-1) || !v.Expired(at) || !v.Expired(MaxHLC) {
-		t.Error("expired before the moment, or not from it on")
+		t.Error("Expired must be false before ExpiresAt and true from then on")
 	}
 	forever := Version{Dot: Dot{2, NewHLC(1000, 0)}}
 	if forever.Expired(MaxHLC) {
-		t.Error("what has no expiry has expired")
+		t.Error("a version without a TTL has expired")
 	}
 	// Writes never create a tombstone with an expiration time. If one exists, it must count as
 	// deleted, not as expired.
 	tomb := Version{Dot: Dot{3, NewHLC(1000, 0)}, Tombstone: true, ExpiresAt: at}
 	if tomb.Expired(at) || state(tomb).LiveAt(0) {
-		t.Error("a tombstone has expired, or lives")
+		t.Error("a tombstone counts as expired or live")
 	}
 	for _, c := range []struct {
 		s             State
@@ -157,7 +157,7 @@ func TestOnlyExpiredVersionsAreReplaced(t *testing.T) {
 			for id, at := range expires {
 				lives := at == 0 || at > now
 				if there, known := s.FindRequest(id); !known || lives != (there != nil) {
-					t.Fatalf("write %d, which lives: %t, is there: %t, known: %t, in %s", ridNumber(id), lives, there != nil, known, show(s))
+					t.Fatalf("write %d: live: %t, present: %t, known: %t, in %s", ridNumber(id), lives, there != nil, known, show(s))
 				}
 				if lives {
 					want++
@@ -194,7 +194,7 @@ func TestNoReplicaReplacesLiveVersions(t *testing.T) {
 			all := mergeAll(Siblings, replicas[:]...)
 			for id, end := range expires {
 				if there, _ := all.FindRequest(id); there == nil && (end == 0 || end > now) {
-					t.Fatalf("write %d lives and is nowhere: %s", ridNumber(id), show(all))
+					t.Fatalf("unexpired write %d is missing: %s", ridNumber(id), show(all))
 				}
 			}
 		}

@@ -99,7 +99,7 @@ func TestClockStopsAtItsBound(t *testing.T) {
 		t.Fatal(err)
 	}
 	if c.Latest() != bound || c.Bound() != bound {
-		t.Fatal("a refusal changed the clock")
+		t.Fatal("a failed call changed the clock")
 	}
 	c.RaiseBound(bound - 3)
 	if c.Bound() != bound {
@@ -117,7 +117,7 @@ func TestClockStopsAtItsBound(t *testing.T) {
 		t.Fatal(err)
 	}
 	if c.Latest() != bound+1 {
-		t.Fatal("a refusal moved the clock")
+		t.Fatal("a failed call advanced the clock")
 	}
 }
 
@@ -144,7 +144,7 @@ func TestClockObserves(t *testing.T) {
 		t.Fatal(err)
 	}
 	if c.Latest() != NewHLC(1500, 10) {
-		t.Fatal("a refused reading moved the clock")
+		t.Fatal("a rejected timestamp advanced the clock")
 	}
 	if err := c.Observe(MaxHLC); !errors.Is(err, ErrClockOffset) {
 		t.Fatal(err)
@@ -177,7 +177,7 @@ func TestClockNowAfter(t *testing.T) {
 		t.Fatal(err)
 	}
 	if c.Latest() != NewHLC(1300, 6) {
-		t.Fatal("a refusal moved the clock")
+		t.Fatal("a failed call advanced the clock")
 	}
 }
 
@@ -215,7 +215,7 @@ func TestClockIsUniqueAcrossGoroutines(t *testing.T) {
 func TestClockPeek(t *testing.T) {
 	c, now := testClock(NewHLC(900, 0))
 	if got := c.Peek(); got != NewHLC(1000, 0) || c.Latest() != NewHLC(900, 0) {
-		t.Errorf("%v, latest %v: looking needs no bound, and moves nothing", got, c.Latest())
+		t.Errorf("%v, latest %v: Peek must ignore the bound and leave the clock unchanged", got, c.Latest())
 	}
 	if err := c.Observe(NewHLC(1200, 3)); err != nil {
 		t.Fatal(err)

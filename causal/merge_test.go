@@ -219,7 +219,7 @@ func TestPurge(t *testing.T) {
 		t.Fatalf("before %v, want %v", before, want)
 	}
 	if PurgeBefore(at(60_500), offset) != 0 || PurgeBefore(0, offset) != 0 {
-		t.Fatal("a level within the margin purges something")
+		t.Fatal("PurgeBefore is nonzero for a threshold within the safety margin")
 	}
 	past := NewPast([]Dot{{9, 1}}, nil)
 	version := func(actor uint64, h HLC) Version { return ver(actor, uint64(h), int(actor), past) }

@@ -38,7 +38,7 @@ func TestNewPastNormalizes(t *testing.T) {
 		}
 	}
 	if !p.HasRequestID(rid(1)) || p.HasRequestID(rid(3)) || p.HasRequestID(RequestID{}) {
-		t.Error("wrong names")
+		t.Error("HasRequestID returned the wrong result")
 	}
 }
 
@@ -77,7 +77,7 @@ func TestContextCoversAllVersions(t *testing.T) {
 		t.Fatal(got)
 	}
 	if !(State{}).Context().IsZero() || s.MaxHLC() != 20 || (State{Floor: 30}).MaxHLC() != 30 {
-		t.Fatal("context of nothing, or highest HLC")
+		t.Fatal("an empty state has a context, or MaxHLC is wrong")
 	}
 }
 
@@ -89,10 +89,10 @@ func TestStateOverwriteContext(t *testing.T) {
 		id   RequestID
 		want Past
 	}{
-		{"there", rid(3), own},
+		{"present", rid(3), own},
 		{"replaced", rid(2), over},
 		{"replaced by both", rid(1), own},
-		{"unheard of", rid(9), s.Context()},
+		{"unknown", rid(9), s.Context()},
 		{"no id", RequestID{}, s.Context()},
 	} {
 		if got := s.OverwriteContext(c.id); !got.Equal(c.want) {
@@ -115,7 +115,7 @@ func TestDeleteRetriedAtStaleReplica(t *testing.T) {
 			t.Errorf("the value written after the delete is gone: %v", merged)
 		}
 		if indexOfDot(merged.Versions, old.Dot) >= 0 {
-			t.Errorf("what was deleted is back: %v", merged)
+			t.Errorf("the deleted value reappeared: %v", merged)
 		}
 	}
 }
@@ -125,11 +125,11 @@ func TestStateLiveAndKnown(t *testing.T) {
 	dead.Tombstone = true
 	s := state(dead)
 	if s.Live() || (State{}).Live() {
-		t.Fatal("a tombstone is not live")
+		t.Fatal("a deleted or empty state counts as live")
 	}
 	s = state(dead, ver(2, 20, 2, Past{}))
 	if !s.Live() {
-		t.Fatal("a sibling is live")
+		t.Fatal("a state with a live sibling does not count as live")
 	}
 	if v, known := s.FindRequest(rid(2)); !known || v != &s.Versions[1] {
 		t.Fatal(v, known)
@@ -142,13 +142,13 @@ func TestStateLiveAndKnown(t *testing.T) {
 func TestDigest(t *testing.T) {
 	v1, v2 := ver(1, 10, 1, Past{}), ver(2, 20, 2, contextOf(ver(3, 5, 3, Past{})))
 	if (State{Floor: 7}).Digest() != (Digest{}) {
-		t.Fatal("a state without versions has the zero digest")
+		t.Fatal("a state without versions must have the zero digest")
 	}
 	whole := state(v1, v2).Digest()
 	pruned := v2
 	pruned.Past = Past{}
 	if whole != (State{Versions: []Version{v1, pruned}, Floor: 3}).Digest() {
-		t.Fatal("past or floor took part")
+		t.Fatal("the digest depends on the causal history or the low watermark")
 	}
 	if whole == state(v1).Digest() || whole == state(v2).Digest() || whole == (Digest{}) {
 		t.Fatal("different dots, equal digests")

@@ -43,7 +43,7 @@ func TestRegisterRetainsRequestIDs(t *testing.T) {
 		}
 		memory := s.LookupRequest(id, h, again)
 		if was := decided[id]; was != memory && memory != RequestEvicted {
-			t.Fatalf("step %d: request %v is %d, and the item says %d", i, id, was, memory)
+			t.Fatalf("step %d: request %v is %d, but LookupRequest returned %d", i, id, was, memory)
 		}
 		switch {
 		case memory == RequestEvicted:
@@ -73,7 +73,7 @@ func TestRegisterRetainsRequestIDs(t *testing.T) {
 		}
 	}
 	if forgot == 0 || recalled == 0 {
-		t.Errorf("%d ids were forgotten and %d recalled: this shows little", forgot, recalled)
+		t.Errorf("too little coverage: %d IDs evicted and %d recognized", forgot, recalled)
 	}
 }
 
@@ -84,18 +84,18 @@ func TestRecordRejectionKeepsContent(t *testing.T) {
 	live := RecordRejection(s, at(1_000_500), requestIDAt(1_000_500, 2)).Versions[0]
 	if live.Dot != at(1_000_000) || string(live.Value) != "v" || live.Tombstone ||
 		live.Paxos.FencingToken != 9 || live.RequestID != w.RequestID {
-		t.Errorf("a value that a refusal was noted upon is %+v", live)
+		t.Errorf("a value after RecordRejection is %+v", live)
 	}
 	gone := RecordRejection(s, at(1_001_000), requestIDAt(1_000_500, 2)).Versions[0]
 	if gone.Dot != at(1_000_000) || !gone.Tombstone || gone.Value != nil || gone.ExpiresAt != 0 {
-		t.Errorf("an expired value that a refusal was noted upon is %+v", gone)
+		t.Errorf("an expired value after RecordRejection is %+v", gone)
 	}
 	if s.Versions[0].Tombstone || len(s.Versions[0].Paxos.RejectedIDs) != 0 {
-		t.Error("the state before was changed")
+		t.Error("the input state was modified")
 	}
 	if none := RecordRejection(State{}, at(5), requestIDAt(5, 2)).Versions[0]; none.Dot != at(5) || !none.Tombstone ||
 		!slices.Equal(none.Paxos.RejectedIDs, []RequestID{requestIDAt(5, 2)}) {
-		t.Errorf("a refusal of a change of nothing left %+v", none)
+		t.Errorf("RecordRejection on an empty state returned %+v", none)
 	}
 }
 
@@ -110,7 +110,7 @@ func TestPurgeKeepsRejectedIDs(t *testing.T) {
 			t.Errorf("tombstone %t: purged to %s before its time, %v", tombstone, show(kept), s.PurgeableAt())
 		}
 		if got := Merge(Linear, s, State{Floor: now - 1, PurgeLevel: now - 1}); len(got.Versions) != 1 {
-			t.Errorf("tombstone %t: a copy without it made it go", tombstone)
+			t.Errorf("tombstone %t: merging with an empty replica dropped the version", tombstone)
 		}
 		if kept, some := Purge(s, now, now); !some || len(kept.Versions) == 1 == tombstone {
 			t.Errorf("tombstone %t: purged to %s", tombstone, show(kept))

@@ -121,7 +121,7 @@ func TestPutAfterPurgedTombstone(t *testing.T) { // kv679_tombstone
 	checkAllMergeOrders(t, []State{again, written}, 1, 3) // no write covers the old copy, so it survives
 	checkAllMergeOrders(t, []State{again, written, tomb}, 2, 3)
 	if !mergeAll(Siblings, tomb, again).Live() {
-		t.Fatal("the old tombstone ate a new write")
+		t.Fatal("the old tombstone replaced a new write")
 	}
 }
 
@@ -211,7 +211,7 @@ func TestMintNeverLetsAVersionSeeItself(t *testing.T) {
 		t.Fatalf("%s", show(s))
 	}
 	if _, v = Mint(Siblings, State{}, 7, 1, Write{Context: NewPast([]Dot{{7, 5}}, nil)}); !v.Past.IsZero() {
-		t.Fatal("nothing lies before the first reading")
+		t.Fatal("a version at the lowest timestamp must have an empty history")
 	}
 }
 
@@ -251,7 +251,7 @@ func TestLastWriteWinsRemembersRecentRequests(t *testing.T) {
 	}
 	s, _ = Mint(LastWriteWins, s, 1, NewHLC(200_000+RetryWindow.Milliseconds(), 0), Write{RequestID: id(200_001)})
 	if _, known := s.FindRequest(id(200_000)); !known {
-		t.Error("a write is not known any more in the last moment in which a retry of it may come")
+		t.Error("a request ID was evicted before the end of its retry window")
 	}
 }
 

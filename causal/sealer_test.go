@@ -19,7 +19,7 @@ func TestSealerRoundTrip(t *testing.T) {
 		t.Fatal(p, err)
 	}
 	if token := testSealer.Seal(testItem, Past{}); len(token) != 0 {
-		t.Fatal("nothing seen is the empty token")
+		t.Fatal("an empty history must seal to an empty token")
 	}
 	if p, err := testSealer.Open(testItem, nil); err != nil || !p.IsZero() {
 		t.Fatal(p, err)
@@ -65,10 +65,10 @@ func TestSealerRejectsCorruption(t *testing.T) {
 	}
 	// Malformed bodies with a valid tag, which anyone who knows the cluster ID can compute.
 	for name, body := range map[string][]byte{
-		"no past":           {contextTokenFormat},
-		"the zero past":     {contextTokenFormat, 0, 0},
-		"bytes left over":   append(AppendPast([]byte{contextTokenFormat}, testPast), 0),
-		"a claim of plenty": {contextTokenFormat, 0xff, 0xff, 0xff, 0xff, 0x7f},
+		"no past":         {contextTokenFormat},
+		"the zero past":   {contextTokenFormat, 0, 0},
+		"bytes left over": append(AppendPast([]byte{contextTokenFormat}, testPast), 0),
+		"oversized count": {contextTokenFormat, 0xff, 0xff, 0xff, 0xff, 0x7f},
 	} {
 		tag := testSealer.keys[0].tag(testItem, body)
 		_, err := testSealer.Open(testItem, append(body, tag[:]...))

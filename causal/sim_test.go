@@ -396,9 +396,9 @@ func TestReplicasMatchOracle(t *testing.T) {
 // lost or resurrected write.
 func TestOracleDetectsBrokenRules(t *testing.T) {
 	for name, r := range map[string]rules{
-		"an actor goes on after its record was lost": {keepActor: true, noRetries: true},
-		"contexts without request ids":               {forgetIDs: true},
-		"contexts that cover values not returned":    {partialRead: true},
+		"an actor is reused after its record was lost": {keepActor: true, noRetries: true},
+		"contexts without request ids":                 {forgetIDs: true},
+		"contexts that cover values not returned":      {partialRead: true},
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
@@ -408,7 +408,7 @@ func TestOracleDetectsBrokenRules(t *testing.T) {
 					return
 				}
 			}
-			t.Fatal("nothing went wrong")
+			t.Fatal("the oracle did not detect the broken rule")
 		})
 	}
 }

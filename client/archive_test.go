@@ -77,7 +77,7 @@ func TestRestoreBucket(t *testing.T) {
 			t.Errorf("plan %+v", plan)
 		}
 		if buckets, err := c.ListBuckets(ctx); err != nil || len(buckets) != 2 {
-			t.Errorf("a plan made a bucket: %v, %v", buckets, err)
+			t.Errorf("a dry run created a bucket: %v, %v", buckets, err)
 		}
 
 		r.Apply = true

@@ -39,7 +39,7 @@ func watch(t *testing.T, c *client.Client, o client.WatchOptions) *watchStream {
 	t.Cleanup(func() { cancel(); stop() })
 	s := &watchStream{t, next}
 	if first := s.nextChanges(); len(first.Events) > 0 || first.Until.IsZero() {
-		t.Errorf("first there is %+v", first)
+		t.Errorf("first batch is %+v, want a position and no events", first)
 	}
 	return s
 }

@@ -47,17 +47,17 @@ func TestTokensAreRenewed(t *testing.T) {
 		short, cancel := context.WithTimeout(t.Context(), time.Millisecond)
 		defer cancel()
 		if _, _, err := i.token(short, i.client); err == nil {
-			t.Error("there is a token before it was made")
+			t.Error("got a token before the fetch finished")
 		}
 		i.want(t, "after a call that did not wait", "1")
 		time.Sleep(9*time.Hour - time.Millisecond)
-		i.want(t, "before it is due", "1")
+		i.want(t, "before renewal is due", "1")
 		time.Sleep(time.Second)
-		i.want(t, "nobody waits for the next", "1")
+		i.want(t, "during background renewal", "1")
 		time.Sleep(time.Second)
 		i.want(t, "renewed", "2")
 		time.Sleep(24 * time.Hour)
-		i.want(t, "an expired one counts no more", "3")
+		i.want(t, "after expiry", "3")
 		if i.currentGeneration() != 3 || i.issuedCount != 3 {
 			t.Errorf("%d tokens were made, the last is number %d", i.issuedCount, i.currentGeneration())
 		}
@@ -79,7 +79,7 @@ func TestRejectedTokens(t *testing.T) {
 		time.Sleep(minTokenAgeToReplace)
 		for range 2 { // two calls share the token
 			if !i.invalidateTokenForRetry(1) {
-				t.Error("a rejected token stays")
+				t.Error("a rejected token was not invalidated")
 			}
 		}
 		i.want(t, "after it was rejected", "2")
@@ -94,13 +94,13 @@ func TestRejectedTokens(t *testing.T) {
 			t.Error("sessions do not learn of a rejection")
 		}
 		if !i.invalidateTokenForRetry(i.currentGeneration()) {
-			t.Error("a rejected token stays")
+			t.Error("a rejected token was not invalidated")
 		}
 		for range 10 {
-			i.want(t, "there is none", "")
+			i.want(t, "while fetches fail", "")
 		}
 		if i.invalidateTokenForRetry(i.currentGeneration()) || i.issuedCount != 3 {
-			t.Errorf("%d tokens were asked for", i.issuedCount)
+			t.Errorf("%d tokens were fetched", i.issuedCount)
 		}
 		time.Sleep(renewRetryDelay)
 		i.err = nil

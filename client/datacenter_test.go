@@ -29,7 +29,7 @@ func TestLocalDatacenterIsPreferred(t *testing.T) {
 		}
 		use()
 		if puts, gets := calls(far, "Put"), calls(far, "Get"); slices.Max(puts) > 0 || slices.Max(gets) > 0 {
-			t.Errorf("far nodes took calls: puts %v, gets %v", puts, gets)
+			t.Errorf("remote nodes received calls: puts %v, gets %v", puts, gets)
 		}
 		for _, near := range []int{2, 4} {
 			cluster.SetLiveness(cluster.Nodes[near].Name, pb.Liveness_LIVENESS_DEAD)
@@ -73,7 +73,7 @@ func TestRequestsNameTheDatacenter(t *testing.T) {
 			t.Fatal(err)
 		}
 		if named.Load() != 2 {
-			t.Errorf("%d of 2 requests name it", named.Load())
+			t.Errorf("%d of 2 requests carry the datacenter", named.Load())
 		}
 	})
 }

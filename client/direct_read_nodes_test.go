@@ -104,7 +104,7 @@ func (c *directReadCluster) open(t *testing.T, opts ...client.Option) *client.Cl
 	t.Cleanup(func() { _ = cl.Close() }) // Close never fails
 	for range c.nodes {
 		if got := value(t, cl); got != byGet {
-			t.Fatalf("the first gets open sessions: one came %s", got)
+			t.Fatalf("a read before the sessions were open was served %s", got)
 		}
 	}
 	c.resetCounts()

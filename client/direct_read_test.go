@@ -50,7 +50,7 @@ func TestClientComparesCopies(t *testing.T) {
 			}
 		}
 		if n := c.Stats().Compared; n != 15 {
-			t.Errorf("%d gets were compared, want 15", n)
+			t.Errorf("%d gets were client-coordinated, want 15", n)
 		}
 	})
 }
@@ -61,7 +61,7 @@ func TestDirectReadFallsBackToCoordinator(t *testing.T) {
 		"another digest": func(_ context.Context, r *pb.OwnRequest) (*pb.OwnReply, error) {
 			return directReadReply(r, 2, 1000, 0), nil
 		},
-		"a refusal":     rejectDirectRead,
+		"a rejection":   rejectDirectRead,
 		"no answer":     hangDirectRead,
 		"a late answer": delayedDirectRead(5 * time.Second),
 		"nothing":       func(context.Context, *pb.OwnRequest) (*pb.OwnReply, error) { return nil, nil },
@@ -70,7 +70,7 @@ func TestDirectReadFallsBackToCoordinator(t *testing.T) {
 			reply.Digest = reply.Digest[:8]
 			return reply, nil
 		},
-		"that it doesn't know such calls": func(context.Context, *pb.OwnRequest) (*pb.OwnReply, error) {
+		"an unsupported-call error": func(context.Context, *pb.OwnRequest) (*pb.OwnReply, error) {
 			return nil, memcluster.Fault(codes.InvalidArgument, pb.Reason_REASON_INVALID_ARGUMENT, "unknown")
 		},
 	} {
@@ -82,7 +82,7 @@ func TestDirectReadFallsBackToCoordinator(t *testing.T) {
 				begun := time.Now()
 				for range 3 {
 					if got := value(t, c, client.R(client.All)); got != byGet {
-						t.Errorf("one of three owners answers with %s: the read came %s", name, got)
+						t.Errorf("one of three owners answers with %s: the read was served %s", name, got)
 					}
 				}
 				if took := time.Since(begun); took > time.Second {
@@ -113,7 +113,7 @@ func TestClientComparesClocks(t *testing.T) {
 		for ahead, want := range map[int64]string{0: byClient, 999: byClient, 1000: byGet, 1500: byGet} {
 			if say(ahead); value(t, c) != want {
 				t.Errorf("the other owner's clock is %d ms ahead of one that shows 1000, and the value expires "+
-					"at 2000: it did not come %s", ahead, want)
+					"at 2000: the read was not served %s", ahead, want)
 			}
 		}
 	})
@@ -125,7 +125,7 @@ func TestNoDirectReadsDuringRebalance(t *testing.T) {
 		nodes := startDirectReadCluster(t)
 		c := nodes.open(t, client.RefreshEvery(time.Second))
 		if got := value(t, c); got != byClient {
-			t.Fatalf("before the move a read comes %s", got)
+			t.Fatalf("before the rebalance, a read was served %s", got)
 		}
 		view := proto.CloneOf(nodes.view.Load())
 		stable, err := ring.DecodeEpoch(view.GetEpoch())
@@ -146,7 +146,7 @@ func TestNoDirectReadsDuringRebalance(t *testing.T) {
 		nodes.view.Store(view)
 		time.Sleep(2 * time.Second)
 		if got := value(t, c); got != byGet {
-			t.Errorf("in a move a read comes %s", got)
+			t.Errorf("during the rebalance, a read was served %s", got)
 		}
 	})
 }
@@ -159,7 +159,7 @@ func TestCopiesComeFromOneOwner(t *testing.T) {
 		c := nodes.open(t)
 		for range 10 {
 			if got := value(t, c); got != byClient {
-				t.Errorf("a read comes %s", got)
+				t.Errorf("a read was served %s", got)
 			}
 		}
 		var asked [][2]int32
@@ -168,7 +168,7 @@ func TestCopiesComeFromOneOwner(t *testing.T) {
 		}
 		slices.SortFunc(asked, func(a, b [2]int32) int { return cmp.Compare(a[0]*100+a[1], b[0]*100+b[1]) })
 		if !slices.Equal(asked, [][2]int32{{}, {0, 10}, {10, 0}}) {
-			t.Errorf("the owners were asked for so many copies and digests: %v", asked)
+			t.Errorf("full and digest reads per owner: %v", asked)
 		}
 		nodes.resetCounts()
 		for range 9 {
@@ -176,7 +176,7 @@ func TestCopiesComeFromOneOwner(t *testing.T) {
 		}
 		for _, n := range nodes.nodes {
 			if got := n.copies.Load(); got != 3 {
-				t.Errorf("%s is asked for %d of 9 copies that nobody else is asked about", n.addr, got)
+				t.Errorf("%s served %d of 9 reads at R=1, want 3", n.addr, got)
 			}
 		}
 	})
@@ -209,10 +209,10 @@ func TestDirectReadAvoidsRejectingOwner(t *testing.T) {
 			compared(3)
 			nodes.resetCounts()
 			if n := compared(6); n != 6 {
-				t.Errorf("%d of 6 reads are compared by the other two owners", n)
+				t.Errorf("%d of 6 reads went directly to the other two owners", n)
 			}
 			if asked := nodes.nodes[sends].copies.Load() + nodes.nodes[sends].digests.Load(); asked != 0 {
-				t.Errorf("a node that can't answer is asked %d times more", asked)
+				t.Errorf("the rejecting owner got %d more requests", asked)
 			}
 			time.Sleep(test.rests)
 			compared(3)
@@ -239,10 +239,10 @@ func TestDirectReadAvoidsOverloadedOwner(t *testing.T) {
 			value(t, c)
 		}
 		if asked := sends.copies.Load() + sends.digests.Load(); asked != 1 {
-			t.Errorf("it was asked for %d copies and digests", asked)
+			t.Errorf("the overloaded owner got %d direct reads, want 1", asked)
 		}
 		if gets := sends.gets.Load(); gets > 4 {
-			t.Errorf("it coordinated %d of 9 gets", gets)
+			t.Errorf("the overloaded owner coordinated %d of 9 gets", gets)
 		}
 	})
 }
@@ -257,7 +257,7 @@ func TestDirectReadErrors(t *testing.T) {
 			return nil, memcluster.Fault(codes.PermissionDenied, pb.Reason_REASON_FORBIDDEN, "no right")
 		}, 0, 1, 2)
 		if got := value(t, c); got != byGet {
-			t.Errorf("without the right to read copies a read comes %s", got)
+			t.Errorf("without permission for direct reads, a read was served %s", got)
 		}
 		nodes.setHandler(hangDirectRead, 0, 1, 2)
 		ctx, cancel := context.WithCancel(t.Context())
@@ -284,12 +284,12 @@ func TestDirectReadBreakerOpens(t *testing.T) {
 			value(t, c)
 		}
 		if _, copies, _ := nodes.requestCounts(t); copies < 200 || copies > 300 {
-			t.Errorf("of 500 reads, all of which differ, %d were compared", copies)
+			t.Errorf("%d of 500 reads were tried directly while all digests mismatched", copies)
 		}
 		nodes.setHandler(delayedDirectRead(0), 0, 1, 2)
 		time.Sleep(time.Second)
 		if got := value(t, c); got != byClient {
-			t.Errorf("a second later a read comes %s", got)
+			t.Errorf("a second later a read was served %s", got)
 		}
 	})
 }
@@ -318,10 +318,10 @@ func TestDirectReads(t *testing.T) {
 			t.Errorf("after the delete: %+v", got)
 		}
 		if got := get(t, c, client.NewKey("never", "")); got.Found() || !got.Context.IsZero() || got.Answered != 2 {
-			t.Errorf("what was never written: %+v", got)
+			t.Errorf("read of a missing item: %+v", got)
 		}
 	}
 	if n := c.Stats().Compared; n < 50 {
-		t.Errorf("only %d of 306 reads were compared by the client", n)
+		t.Errorf("only %d of 306 reads were client-coordinated", n)
 	}
 }

@@ -35,10 +35,10 @@ func TestTTL(t *testing.T) {
 		}
 		next := put(t, c, key, "v", client.WithContext(r.Context))
 		if next.Versions != 1 || !next.Expires.IsZero() {
-			t.Fatalf("the next: %+v", next)
+			t.Fatalf("write after expiry: %+v", next)
 		}
 		if r := get(t, c, key); !r.Found() || !r.Versions[0].Expires.IsZero() {
-			t.Fatalf("the next: %+v", r)
+			t.Fatalf("write after expiry: %+v", r)
 		}
 	})
 }
@@ -118,13 +118,13 @@ func TestTTLOfBatches(t *testing.T) {
 				}
 			}
 		}
-		lives("nothing said", [2]time.Duration{time.Hour, 0})
+		lives("no TTL option", [2]time.Duration{time.Hour, 0})
 		lives("a minute", [2]time.Duration{time.Hour, time.Minute}, client.TTL(time.Minute))
 		lives("none", [2]time.Duration{time.Hour, 0}, client.NoTTL())
 		items[0].TTL = -1
 		for i, o := range c.BatchPut(t.Context(), bucket, items) {
 			if refused := errors.Is(o.Err, client.ErrInvalidArgument); refused != (i == 0) {
-				t.Errorf("a negative one, item %d: %v", i, o.Err)
+				t.Errorf("negative TTL, item %d: %v", i, o.Err)
 			}
 		}
 	})
@@ -176,7 +176,7 @@ func TestTouch(t *testing.T) {
 		key := client.NewKey("session", "")
 		_, err := c.Touch(t.Context(), bucket, key, time.Hour)
 		if e, ok := errors.AsType[*client.Error](err); !errors.Is(err, client.ErrNotFound) || ok && e.Op != "touch" {
-			t.Errorf("an item that is not there: %v", err)
+			t.Errorf("Touch of a missing item: %v", err)
 		}
 		put(t, c, key, "v", client.TTL(time.Minute))
 		if _, err := c.Touch(t.Context(), bucket, key, time.Hour); err != nil {
@@ -184,7 +184,7 @@ func TestTouch(t *testing.T) {
 		}
 		time.Sleep(time.Minute)
 		if v, err := get(t, c, key).Value(); err != nil || string(v) != "v" {
-			t.Errorf("after the first time to live: %q, %v", v, err)
+			t.Errorf("after the original TTL: %q, %v", v, err)
 		}
 	})
 }

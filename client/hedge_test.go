@@ -104,7 +104,7 @@ func TestHedge(t *testing.T) {
 		{"the first fails at once", map[string]func(context.Context) (string, error){
 			"a": replyAfter(0, "", errNodeUnreachable),
 		}, "of b", []string{"a", "b"}, 0},
-		{"the first fails, the second is on its way", map[string]func(context.Context) (string, error){
+		{"the first fails, the second is in flight", map[string]func(context.Context) (string, error){
 			"a": replyAfter(20*ms, "", errNodeUnreachable), "b": replyAfter(30*ms, "of b", nil),
 		}, "of b", []string{"a", "b"}, 40 * ms},
 		{"the second fails", map[string]func(context.Context) (string, error){
@@ -215,7 +215,7 @@ func TestHedgeBudget(t *testing.T) {
 		// A client that has exhausted its retry budget does not hedge.
 		r.hedges.maxHedgeFraction, r.retryBudget.tokensSpent = DefaultHedgeShare, maxRetryBurst
 		if n := count(hedgedGet, 5); n != 0 {
-			t.Errorf("%d hedges while tries fail", n)
+			t.Errorf("%d hedges with an exhausted retry budget", n)
 		}
 	})
 }
@@ -288,6 +288,6 @@ func TestQuantile(t *testing.T) {
 		none.add(0)
 	}
 	if none.value != 0 {
-		t.Errorf("%v of nothing", none.value)
+		t.Errorf("p95 of zero latencies is %v", none.value)
 	}
 }

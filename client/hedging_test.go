@@ -34,7 +34,7 @@ func TestReadsAreHedged(t *testing.T) {
 			get(t, without, key)
 		}
 		if n := seen("Get") - before; n != 30 {
-			t.Errorf("%d requests for 30 gets of a client that hedges nothing", n)
+			t.Errorf("%d requests for 30 gets with hedging disabled", n)
 		}
 		put(t, c, key, "v")
 		if n := seen("Put"); n != 1 {
@@ -48,7 +48,7 @@ func TestReadsAreHedged(t *testing.T) {
 				return
 			}
 			if time.Now().After(deadline) {
-				t.Fatalf("no hedge of %d gets", n)
+				t.Fatalf("none of %d gets was hedged", n)
 			}
 		}
 	})

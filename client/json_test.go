@@ -44,7 +44,7 @@ func TestJSON(t *testing.T) {
 	for _, from := range []string{`{"Context":"*"}`, `{"Context":5}`, `{"RequestID":"x"}`, `{"RequestID":"0102"}`,
 		`{"Level":"most"}`, `{"Level":{}}`} {
 		if err := json.Unmarshal([]byte(from), &persistedValues{}); err == nil {
-			t.Errorf("%s is taken", from)
+			t.Errorf("invalid input %s was accepted", from)
 		}
 	}
 }

@@ -98,7 +98,7 @@ func TestExplain(t *testing.T) {
 			t.Fatalf("%+v", r)
 		}
 		if get(t, c, client.NewKey("k", "")).Explain != nil {
-			t.Fatal("a trace that nobody asked for")
+			t.Fatal("Explain is set without WithExplain")
 		}
 	})
 }
@@ -190,7 +190,7 @@ func TestClusterCalls(t *testing.T) {
 			t.Fatalf("%+v, %v", s, err)
 		}
 		if asked := calls(cluster.Nodes, "Status"); asked[0] != 1 {
-			t.Fatalf("not the node that was named first: %v", asked)
+			t.Fatalf("Status did not go to the first seed: %v", asked)
 		}
 		r, err := c.Ring(t.Context())
 		if err != nil || r.Epoch == nil || len(r.Nodes) != 4 || len(r.Buckets) != 1 {

@@ -57,7 +57,7 @@ func TestLagOfStatus(t *testing.T) {
 			t.Errorf("%+v", s.Lags)
 		}
 		if s, err = c.Status(t.Context()); err != nil || s.Lags != nil {
-			t.Errorf("partitions that nobody asked for: %+v, %v", s, err)
+			t.Errorf("Status without PartitionLags: %+v, %v", s, err)
 		}
 		if got := []string{client.Green.String(), client.Yellow.String(),
 			client.Severity(9).String()}; got[0] != "green" ||

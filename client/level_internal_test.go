@@ -36,7 +36,7 @@ func TestRequiredOwners(t *testing.T) {
 		{EachQuorum, One, 0}, {invalidLevel, One, 0},
 	} {
 		if got := test.call.requiredOwners(test.bucket, 3); got != test.want {
-			t.Errorf("%v, where the bucket has %v, asks %d of 3 owners, want %d", test.call,
+			t.Errorf("level %v with bucket level %v requires %d of 3 owners, want %d", test.call,
 				test.bucket, got, test.want)
 		}
 	}

@@ -41,7 +41,7 @@ func TestCallsWaitAtConcurrencyLimit(t *testing.T) {
 		calls.Wait()
 		// The limit may have grown a little meanwhile.
 		if n := most.Load(); n > 150 {
-			t.Errorf("%d calls of 300 were under way at once", n)
+			t.Errorf("%d calls of 300 were in flight at once", n)
 		}
 	})
 }

@@ -26,7 +26,7 @@ func TestDialWith(t *testing.T) {
 		}
 		put(t, open(t, cluster, client.DialWith(dial)), client.NewKey("k", ""), "v")
 		if dialled.Load() == 0 {
-			t.Error("connections are made in another way")
+			t.Error("the custom dialer was not used")
 		}
 		refuse := func(context.Context, string) (net.Conn, error) { return nil, errors.New("no way there") }
 		ctx, cancel := context.WithTimeout(t.Context(), time.Second)
@@ -52,7 +52,7 @@ func TestTimeouts(t *testing.T) {
 			}
 			deadline, ok := ctx.Deadline()
 			if !ok {
-				t.Error("the server knows of no deadline")
+				t.Error("the server received no deadline")
 			}
 			told <- time.Until(deadline)
 			<-ctx.Done()
@@ -65,11 +65,11 @@ func TestTimeouts(t *testing.T) {
 			ctx  time.Duration // 0: none
 			opts []client.CallOption
 		}{
-			{"of the client", brief, 0, nil},
-			{"of the context", c, short, nil},
-			{"of the call", c, 0, []client.CallOption{client.Timeout(short)}},
-			{"of the context before that of the call", c, short, []client.CallOption{client.Timeout(time.Minute)}},
-			{"of the call before that of the context", c, time.Minute, []client.CallOption{client.Timeout(short)}},
+			{"client timeout", brief, 0, nil},
+			{"context deadline", c, short, nil},
+			{"call timeout", c, 0, []client.CallOption{client.Timeout(short)}},
+			{"context deadline before call timeout", c, short, []client.CallOption{client.Timeout(time.Minute)}},
+			{"call timeout before context deadline", c, time.Minute, []client.CallOption{client.Timeout(short)}},
 		} {
 			ctx, cancel := t.Context(), context.CancelFunc(func() {})
 			if test.ctx > 0 {
@@ -81,7 +81,7 @@ func TestTimeouts(t *testing.T) {
 				t.Errorf("%s: %v", test.name, err)
 			}
 			if d := <-told; d > short {
-				t.Errorf("%s: the server was told %v", test.name, d)
+				t.Errorf("%s: the server received a timeout of %v", test.name, d)
 			}
 		}
 		if _, err := client.Open(t.Context(), cluster.Addrs(),
@@ -167,7 +167,7 @@ func TestOptionsAreSent(t *testing.T) {
 			t.Error(err)
 		}
 		if wrong.Load() != 0 || len(seen) != 4 {
-			t.Errorf("%d were wrong, of %v", wrong.Load(), seen)
+			t.Errorf("%d requests had wrong options; methods seen: %v", wrong.Load(), seen)
 		}
 	})
 }
@@ -258,14 +258,14 @@ func TestSlowNodesAreProbed(t *testing.T) {
 				idle = 0
 			}
 			if time.Now().After(deadline) {
-				t.Fatal("a slow node is asked again and again")
+				t.Fatal("the slow node was never ejected")
 			}
 		}
 		slow.Intercept(answersAfter(time.Millisecond))
 		for before := slow.Calls("Get"); slow.Calls("Get") == before; {
 			get(t, c, key)
 			if time.Now().After(deadline) {
-				t.Fatal("a node that is quick again is asked no more")
+				t.Fatal("the recovered node gets no reads")
 			}
 			time.Sleep(10 * time.Millisecond)
 		}

@@ -15,7 +15,7 @@ func TestSlowNodeIsEjected(t *testing.T) {
 	s.recordLatency(baselineLatency, baselineLatency, now)
 	s.recordLatency(slowThreshold(baselineLatency)+1, baselineLatency, now)
 	if s.ejected {
-		t.Fatal("set aside for slow answers that were not in a row")
+		t.Fatal("ejected for slow replies that were not consecutive")
 	}
 	now = now.Add(slowThreshold(baselineLatency) + 1) // the next call starts after that reply
 	s.recordLatency(slowThreshold(baselineLatency)+1, baselineLatency, now)
@@ -39,13 +39,13 @@ func TestSlowNodeIsEjected(t *testing.T) {
 	now = now.Add(probeDelayResetWindow)
 	recordSlowReplies(&s, now)
 	if s.nextProbeAt != now.Add(maxProbeDelay) {
-		t.Errorf("aside for %v after a relapse", s.nextProbeAt.Sub(now))
+		t.Errorf("ejected for %v after a relapse", s.nextProbeAt.Sub(now))
 	}
 	s.onProbe(true, now)
 	now = now.Add(probeDelayResetWindow + 1)
 	recordSlowReplies(&s, now)
 	if s.nextProbeAt != now.Add(minProbeDelay) {
-		t.Errorf("aside for %v long after the last time", s.nextProbeAt.Sub(now))
+		t.Errorf("ejected for %v long after the last time", s.nextProbeAt.Sub(now))
 	}
 }
 
@@ -60,7 +60,7 @@ func TestShortPauseCountsOnce(t *testing.T) {
 			s.recordLatency(pause, baselineLatency, now)
 		}
 		if s.ejected != aside {
-			t.Errorf("64 calls have waited for one pause of %v: set aside is %v", pause, s.ejected)
+			t.Errorf("64 calls have waited for one pause of %v: ejected = %v", pause, s.ejected)
 		}
 	}
 }
@@ -69,7 +69,7 @@ func TestBusyNodeThatStaysSlowIsEjected(t *testing.T) {
 	var s outlierState
 	for ms := range int64(61) { // one reply per millisecond, each with 60 ms latency
 		if s.recordLatency(60*time.Millisecond, baselineLatency, time.UnixMilli(ms)); s.ejected != (ms == 60) {
-			t.Fatalf("after %d ms set aside is %v", ms, s.ejected)
+			t.Fatalf("after %d ms ejected = %v", ms, s.ejected)
 		}
 	}
 }
@@ -89,7 +89,7 @@ func TestUniformLatencyEjectsNoNode(t *testing.T) {
 		s.recordLatency(time.Minute, 0, now) // no baseline latency
 	}
 	if s.ejected {
-		t.Error("set aside")
+		t.Error("ejected a node that is not an outlier")
 	}
 }
 
@@ -111,7 +111,7 @@ func TestTimeoutReduction(t *testing.T) {
 		30 * time.Millisecond: 150 * time.Millisecond, time.Second: baseAttemptTimeout,
 	} {
 		if got := baseAttemptTimeout - attemptTimeoutReduction(typical); got != want {
-			t.Errorf("patience of %v where %v is typical, want %v", got, typical, want)
+			t.Errorf("attempt timeout is %v at a typical latency of %v, want %v", got, typical, want)
 		}
 	}
 }

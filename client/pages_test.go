@@ -145,7 +145,7 @@ func TestScanLimitAndResume(t *testing.T) {
 			t.Fatalf("%d items", n)
 		}
 		if n, _ = count(client.ScanOptions{Resume: token}); n != numStoredItems-120 {
-			t.Fatalf("%d items behind the token", n)
+			t.Fatalf("%d items after the resume token", n)
 		}
 		n, token = 0, nil
 		for calls := 0; calls == 0 || token != nil; calls++ { // one page per call

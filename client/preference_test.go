@@ -35,8 +35,8 @@ func TestRoutesDuringRebalance(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	for name, to := range map[string]*ring.Layout{"moves": plan(members[2:], 3, from, 16),
-		"moves and cuts": plan(members[2:], 3, cut, 32)} {
+	for name, to := range map[string]*ring.Layout{"rebalance": plan(members[2:], 3, from, 16),
+		"with split": plan(members[2:], 3, cut, 32)} {
 		joint, err := ring.Genesis(from).Begin(to)
 		if err != nil {
 			t.Fatal(err)
@@ -70,12 +70,12 @@ func TestRoutesDuringRebalance(t *testing.T) {
 			}
 			sorted := func(in []string) []string { return slices.Compact(slices.Sorted(slices.Values(in))) }
 			if len(rows) != 7 || len(sorted(got)) != owners || !slices.Equal(sorted(got), sorted(want)) {
-				t.Fatalf("%s, key %d: %d rows, owners %v, want %v", name, i, len(rows), got, want)
+				t.Fatalf("%s, key %d: %d routes, owners %v, want %v", name, i, len(rows), got, want)
 			}
 			known.epoch = ring.Genesis(from)
 			if rows, owners := known.preferenceList("b", key); owners != 3 ||
 				rows[0].addr != known.nodesByID[base[0]].addr {
-				t.Fatalf("key %d by the map from before: %v", i, rows)
+				t.Fatalf("key %d with the old ring: %v", i, rows)
 			}
 		}
 	}

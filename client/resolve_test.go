@@ -74,7 +74,7 @@ func TestGetDoesNotResolve(t *testing.T) {
 			t.Fatal(err)
 		}
 		if r := get(t, c, key); !r.Siblings() {
-			t.Fatal("the resolver of one call works for another")
+			t.Fatal("one call's resolver was applied to a later call")
 		}
 	})
 }

@@ -67,7 +67,7 @@ func TestServerErrors(t *testing.T) {
 				t.Fatalf("%v: %#v", test.reason, err)
 			}
 			if int(tries.Load()) != test.tries || e.Tries != test.tries {
-				t.Errorf("%v: %d tries, the error says %d, want %d", test.reason, tries.Load(), e.Tries, test.tries)
+				t.Errorf("%v: %d attempts, Error.Tries = %d, want %d", test.reason, tries.Load(), e.Tries, test.tries)
 			}
 		}
 	})
@@ -216,7 +216,7 @@ func TestBatchOutcomesAreSeparate(t *testing.T) {
 			}
 		}
 		if errors.Is(outcomes[3].Err, client.ErrOutcomeUnknown) {
-			t.Errorf("what was refused is not unknown: %v", outcomes[3].Err)
+			t.Errorf("a rejected write has an unknown outcome: %v", outcomes[3].Err)
 		}
 	})
 }

@@ -91,7 +91,7 @@ func TestFailover(t *testing.T) {
 		for {
 			_, err := c.Put(t.Context(), bucket, key, nil)
 			if err == nil {
-				t.Fatal("stored by no node")
+				t.Fatal("Put succeeded with all nodes stopped")
 			}
 			if errors.Is(err, client.ErrConnect) {
 				break
@@ -154,7 +154,7 @@ func TestOpen(t *testing.T) {
 			t.Errorf("after Close: %v", err)
 		}
 		if n := c.Stats().Retries; n > 0 {
-			t.Errorf("%d more tries after Close", n)
+			t.Errorf("%d retries after Close", n)
 		}
 
 		if _, err := client.Open(timeoutContext(t), addrs[:1], dial); !errors.Is(err, client.ErrConnect) {
@@ -227,7 +227,7 @@ func TestPartitionedNodeIsAvoided(t *testing.T) {
 			time.Sleep(10 * time.Millisecond)
 		}
 		if n := cut.Calls("Put"); n > 500 { // it should get only its usual share
-			t.Errorf("it took %d of 1000 puts", n)
+			t.Errorf("the isolated node received %d of 1000 puts", n)
 		}
 	})
 }

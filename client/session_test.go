@@ -70,7 +70,7 @@ func TestSessionFillsFrames(t *testing.T) {
 	})
 	r.gate = make(chan struct{})
 	wait := r.startConcurrentGets(t.Context(), n)
-	r.eventually("all wait", func() bool { queued, _ := r.sizes(); return queued == n })
+	r.eventually("all calls queued", func() bool { queued, _ := r.sizes(); return queued == n })
 	close(r.gate)
 	for _, err := range wait() {
 		if err != nil {
@@ -131,7 +131,7 @@ func testSessionFrameIsProtobuf(t *testing.T) {
 		t.Errorf("%v, %v, want %v", &got, err, want)
 	}
 	if len(frame) > size {
-		t.Errorf("%d bytes, at most %d are reckoned with", len(frame), size)
+		t.Errorf("the frame has %d bytes, more than the estimated %d", len(frame), size)
 	}
 }
 
@@ -160,7 +160,7 @@ func TestSessionDeadline(t *testing.T) {
 		_, err := r.get(ctx, "slow")
 		wantFailed(t, err, codes.DeadlineExceeded, "", true)
 		if d := <-told; d != 50*time.Millisecond {
-			t.Errorf("the node is told a timeout of %v", d)
+			t.Errorf("the node received a timeout of %v", d)
 		}
 		r.wantGet("other")
 		r.wantGet("one more")
@@ -175,7 +175,7 @@ func TestSessionDeadline(t *testing.T) {
 		_, err = closed.get(ctx, "waits")
 		wantFailed(t, err, codes.DeadlineExceeded, "", false)
 		if queued, _ := closed.sizes(); queued != 0 {
-			t.Errorf("%d calls wait that nobody waits for", queued)
+			t.Errorf("%d abandoned calls are still queued", queued)
 		}
 	})
 }
@@ -189,7 +189,7 @@ func TestSessionCancel(t *testing.T) {
 	wantFailed(t, err, codes.Canceled, "", true)
 	r.wantGet("other")
 	if _, pending := r.sizes(); pending != 0 {
-		t.Errorf("%d calls are under way that nobody waits for", pending)
+		t.Errorf("%d abandoned calls are still in flight", pending)
 	}
 }
 
@@ -208,7 +208,7 @@ func TestSessionBreaks(t *testing.T) {
 		code   codes.Code
 		reason string
 	}{
-		{"as if all were done", nil, codes.Unavailable, ""},
+		{"the stream ends cleanly", nil, codes.Unavailable, ""},
 		{"the node stops", notReadyStreamError(), codes.Unavailable, reasonNotReady},
 		{"the connection breaks", status.Error(codes.Unavailable, "broken"), codes.Unavailable, ""},
 		// InvalidArgument refers to the frame, so it is not passed on to the calls in it.
@@ -269,7 +269,7 @@ func TestSessionUnsupportedByNode(t *testing.T) {
 	}
 	r.unaryUntil.Store(time.Now().UnixNano())
 	if !r.canCarry(1) || !r.canCarry(maxSessionRequestBytes) || r.canCarry(maxSessionRequestBytes+1) {
-		t.Error("which calls go over the session is decided wrongly")
+		t.Error("canCarry must accept exactly the sizes up to maxSessionRequestBytes")
 	}
 }
 
@@ -278,7 +278,7 @@ func TestSessionQueueIsBounded(t *testing.T) {
 	r.gate = make(chan struct{})
 	ctx, cancel := context.WithCancel(t.Context())
 	wait := r.startConcurrentGets(ctx, maxQueuedCalls)
-	r.eventually("all wait", func() bool { queued, _ := r.sizes(); return queued == maxQueuedCalls })
+	r.eventually("all calls queued", func() bool { queued, _ := r.sizes(); return queued == maxQueuedCalls })
 	_, err := r.get(t.Context(), "one too many")
 	wantFailed(t, err, codes.Unavailable, "", false)
 	cancel()
@@ -295,7 +295,7 @@ func TestSessionQueueIsBounded(t *testing.T) {
 		}
 	}
 	if full == 0 || r.queuedBytes > maxQueuedBytes {
-		t.Errorf("%d bytes wait", r.queuedBytes)
+		t.Errorf("%d bytes are queued", r.queuedBytes)
 	}
 }
 
@@ -327,13 +327,13 @@ func TestSessionCallsInFlightAreBounded(t *testing.T) {
 	for range maxSessionCalls {
 		calls = append(calls, <-got)
 	}
-	r.eventually("the others wait", func() bool {
+	r.eventually("excess calls queued", func() bool {
 		queued, pending := r.sizes()
 		return queued == 10 && pending == maxSessionCalls
 	})
 	select {
 	case <-got:
-		t.Error("the node is given more than it takes")
+		t.Error("more than maxSessionCalls calls are in flight")
 	default:
 	}
 	for _, call := range calls {
@@ -386,7 +386,7 @@ func TestSessionFramesAreBounded(t *testing.T) {
 			done <- err
 		}()
 	}
-	r.eventually("all wait", func() bool { queued, _ := r.sizes(); return queued == n })
+	r.eventually("all calls queued", func() bool { queued, _ := r.sizes(); return queued == n })
 	close(r.gate)
 	for range n {
 		if err := <-done; err != nil {
@@ -460,12 +460,12 @@ func TestSessionLargeReply(t *testing.T) {
 	}{{getRequestFor("k"), 1}, {getRequestFor("k"), 2}, {other, 2}} {
 		got, err := r.sendGet(t.Context(), step.request)
 		if alone := r.node.unaryGets.Load(); err != nil || string(got.GetContext()) != "k" || alone != step.alone {
-			t.Errorf("%v, %v; %d gets by themselves, want %d", got, err, alone, step.alone)
+			t.Errorf("%v, %v; %d unary gets, want %d", got, err, alone, step.alone)
 		}
 	}
 	r.unaryGetUntilByBucket.Store("b", time.Now())
 	if _, err := r.sendGet(t.Context(), getRequestFor("k")); err != nil || r.node.unaryGets.Load() != 2 {
-		t.Errorf("%v; the bucket is remembered for longer than it should", err)
+		t.Errorf("%v; gets still bypass the session after the bypass expired", err)
 	}
 }
 

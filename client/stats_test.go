@@ -42,7 +42,7 @@ func TestStatsCountCalls(t *testing.T) {
 			}
 		}
 		if _, err := c.Set(ctx, bucket, key, nil, client.W(client.Replicas(0))); err == nil {
-			t.Fatal("an impossible level")
+			t.Fatal("an invalid consistency level was accepted")
 		}
 		if _, err := c.Status(ctx); err != nil {
 			t.Fatal(err)
@@ -84,7 +84,7 @@ func TestStatsCountCalls(t *testing.T) {
 			delete(s.Calls, kind)
 		}
 		if len(s.Calls) != 0 {
-			t.Errorf("there were no such calls: %+v", s.Calls)
+			t.Errorf("unexpected operations in the stats: %+v", s.Calls)
 		}
 	})
 }

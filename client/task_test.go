@@ -36,7 +36,7 @@ func TestTasks(t *testing.T) {
 	}
 	ctx, cancel := context.WithCancel(t.Context())
 	if _, err := c.WaitTask(ctx, began.ID, func(*client.Task) { cancel() }); !errors.Is(err, context.Canceled) {
-		t.Errorf("who waits no longer is told %v", err)
+		t.Errorf("canceled WaitTask returned %v", err)
 	}
 	// The timeout applies to each poll, and is shorter than the task.
 	last := int64(0)
@@ -60,7 +60,7 @@ func TestTasks(t *testing.T) {
 		t.Errorf("%+v, %v", list, err)
 	}
 	if got, err := c.CancelTask(t.Context(), began.ID); err != nil || got.State != client.TaskDone {
-		t.Errorf("cancelled after its end: %+v, %v", got, err)
+		t.Errorf("CancelTask of a finished task: %+v, %v", got, err)
 	}
 	for _, id := range []string{"", "nobody:1", began.NodeName + ":nothing"} {
 		_, got := c.Task(t.Context(), id)

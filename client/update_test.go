@@ -112,7 +112,7 @@ func TestUpdateWithConcurrentWriter(t *testing.T) {
 					t.Fatalf("changed %d times: %+v", changed, u)
 				}
 				if u.Context.IsZero() != (test.versions > 1) {
-					t.Fatalf("a context that covers what nobody has seen, or none: %+v", u)
+					t.Fatalf("want a context if and only if no siblings remain: %+v", u)
 				}
 				r, err := c.Get(t.Context(), bucket, key, client.WithResolver(nil))
 				if err != nil || test.versions != max(len(r.Versions), 1) {
@@ -277,7 +277,7 @@ func TestErrorsIncludeRequestIDs(t *testing.T) {
 		}
 		_, err = c.Get(t.Context(), bucket, key)
 		if !idOf(err).IsZero() {
-			t.Fatal("a read has no request id")
+			t.Fatal("a read error has a request ID")
 		}
 		o := c.BatchPut(t.Context(), bucket, []client.PutItem{{Key: key, RequestID: id}, {Key: key}})
 		if idOf(o[0].Err) != id || idOf(o[1].Err) == id || idOf(o[1].Err).IsZero() {

@@ -17,7 +17,7 @@ func TestClientValidationMatchesServer(t *testing.T) {
 			ok = true // no level is sent, so the bucket's default applies
 		}
 		if refused := validateLevel("R", l) != nil; refused == ok {
-			t.Errorf("level %d: refused by the client %v, taken by nodes %v", int(l), refused, ok)
+			t.Errorf("level %d: rejected by the client %v, accepted by nodes %v", int(l), refused, ok)
 		}
 	}
 	const longest = 36_500 * 24 * time.Hour
@@ -25,10 +25,10 @@ func TestClientValidationMatchesServer(t *testing.T) {
 		1<<63 - 1, -1 << 63} {
 		_, ok := metadata.ResolveTTL(ttlProto(d), 0)
 		if refused := validateTTL(ttlProto(d)) != nil; refused == ok {
-			t.Errorf("TTL %v: refused by the client %v, taken by nodes %v", d, refused, ok)
+			t.Errorf("TTL %v: rejected by the client %v, accepted by nodes %v", d, refused, ok)
 		}
 	}
 	if validateTTL(nil) != nil || validateTTL(noTTLProto()) != nil {
-		t.Error("a put that says nothing, or that its value never expires, is refused")
+		t.Error("an unset TTL or NoTTL was rejected")
 	}
 }

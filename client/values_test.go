@@ -20,7 +20,7 @@ func TestParseLevel(t *testing.T) {
 			t.Errorf("%q: %v, %v", text, got, err)
 		}
 		if back, err := ParseLevel(got.String()); err != nil || back != want {
-			t.Errorf("%q does not survive its text %q", text, got)
+			t.Errorf("%q does not round-trip through %q", text, got)
 		}
 		if back := levelFromProto(got.proto()); back != want {
 			t.Errorf("%q becomes %v on the wire", text, back)
@@ -44,13 +44,13 @@ func TestParsedNames(t *testing.T) {
 		t.Error(d, err)
 	}
 	if _, err := ParseDurability("disk"); err == nil {
-		t.Error("disk is a durability")
+		t.Error("ParseDurability accepted disk")
 	}
 	if c, err := ParseConflict("LWW"); err != nil || c != ConflictLWW || c.String() != "lww" {
 		t.Error(c, err)
 	}
 	if _, err := ParseConflict("crdt"); err == nil {
-		t.Error("crdt is a conflict policy")
+		t.Error("ParseConflict accepted crdt")
 	}
 	if Mode(9).String() != "strict" || Durability(9).String() != "memory" || Liveness(9).String() != "unknown" {
 		t.Error("values from newer servers must have a name")
@@ -102,7 +102,7 @@ func TestParseFailures(t *testing.T) {
 		t.Fatal(got)
 	}
 	if parseFailures(nil) != nil {
-		t.Fatal("failures of nothing")
+		t.Fatal("parseFailures(nil) is not nil")
 	}
 }
 
@@ -120,7 +120,7 @@ func TestBudget(t *testing.T) {
 		b.deposit()
 	}
 	if !b.tryWithdraw() || b.tryWithdraw() {
-		t.Fatal("five calls pay for one retry")
+		t.Fatal("five deposits must allow exactly one retry")
 	}
 }
 
@@ -128,7 +128,7 @@ func TestServerClock(t *testing.T) {
 	now := time.UnixMilli(1_000_000)
 	c := serverClock{now: func() time.Time { return now }}
 	if c.nowMillis() != 1_000_000 {
-		t.Fatal("without a sample the local clock counts")
+		t.Fatal("without a sample the estimate must be the local time")
 	}
 	c.addSample(5_000_000, now, now.Add(200*time.Millisecond))
 	now = now.Add(1100 * time.Millisecond)
@@ -141,12 +141,12 @@ func TestServerClock(t *testing.T) {
 	}
 	c.addSample(0, now, now)
 	if got := c.nowMillis(); got != 5_001_000 {
-		t.Fatalf("no time moves the estimate to %d", got)
+		t.Fatalf("a sample without a timestamp moves the estimate to %d", got)
 	}
 	for _, wrote := range []int64{5_001_300, 5_001_200, 9_000_000} { // the last is from a skewed clock
 		c.observeWrite(&pb.Dot{Hlc: uint64(causal.NewHLC(wrote, 7))})
 		if got := c.nowMillis(); got != 5_001_300 {
-			t.Fatalf("behind a write at %d it is %d", wrote, got)
+			t.Fatalf("after a write at %d the estimate is %d", wrote, got)
 		}
 	}
 	now = now.Add(time.Second)

@@ -105,7 +105,7 @@ func TestWaitChangeEnds(t *testing.T) {
 		waiting := startWaitChange(t.Context(), c, line, key, client.Dot{})
 		cluster.Nodes[0].Stop()
 		if got := <-waiting; got.err == nil {
-			t.Error("the wait goes on though the only node has stopped")
+			t.Error("WaitChange returned no error although the only node has stopped")
 		}
 	})
 }

@@ -49,13 +49,13 @@ func TestQueueIsBounded(t *testing.T) {
 		time.Sleep(time.Second)
 		synctest.Wait()
 		if crowded != 5 || left != 10 || made != 1+maxQueuedChanges-left {
-			t.Errorf("%d were too many, %d left, %d were made", crowded, left, made)
+			t.Errorf("%d changes were rejected, %d timed out and %d were applied", crowded, left, made)
 		}
 		if rounds := places[0].messageCount(register.Accept); rounds != 1+(made-1+maxBatchChanges-1)/maxBatchChanges {
 			t.Errorf("%d rounds for %d changes", rounds, made)
 		}
 		if n := len(places[0].coord.changeQueues.byKey); n != 0 {
-			t.Errorf("%d lines are left", n)
+			t.Errorf("%d queues remain", n)
 		}
 	})
 }
@@ -73,7 +73,7 @@ func TestCanceledChangeIsNotProposed(t *testing.T) {
 		synctest.Wait()
 		if got := linearizableValue(t, places[0], item); got != "a" || !errors.Is(err, ErrTooFewLiveReplicas) ||
 			!errors.Is(err, context.Canceled) {
-			t.Errorf("%q is there, and the caller heard: %v", got, err)
+			t.Errorf("the value is %q, and Change returned: %v", got, err)
 		}
 	})
 }
@@ -118,11 +118,11 @@ func TestCloseEndsChanges(t *testing.T) {
 		}
 		for _, err := range got[1:] {
 			if err != ErrClosed {
-				t.Errorf("a change that waited: %v", err)
+				t.Errorf("a queued change: %v", err)
 			}
 		}
 		if _, err := places[0].coord.Change(t.Context(), request(item, 200, conditionalPut("c", Condition{}))); err != ErrClosed {
-			t.Errorf("a change after the end: %v", err)
+			t.Errorf("a change after Close: %v", err)
 		}
 	})
 }
@@ -134,16 +134,16 @@ func TestPreparedCache(t *testing.T) {
 	for i := range 2 * maxPreparedBallots {
 		ls.put(fmt.Sprint(i), &preparedBallot{Epoch: uint64(i)})
 		if used := ls.take("0"); used == nil {
-			t.Fatalf("a lead that is used went after %d others", i)
+			t.Fatalf("a recently used ballot was evicted after %d insertions", i)
 		} else {
 			ls.put("0", used)
 		}
 	}
 	if n := len(ls.young) + len(ls.old); n > maxPreparedBallots || n < maxPreparedBallots/2 {
-		t.Errorf("%d leads are kept", n)
+		t.Errorf("%d prepared ballots are kept", n)
 	}
 	if last := fmt.Sprint(2*maxPreparedBallots - 1); ls.take(last) == nil || ls.take(last) != nil {
-		t.Error("the last lead is not there just once")
+		t.Error("take must return the newest ballot exactly once")
 	}
 	large := causal.State{Versions: []causal.Version{{Value: make([]byte, 1<<20)}}}
 	for i := range 200 {
@@ -156,7 +156,7 @@ func TestPreparedCache(t *testing.T) {
 		}
 	}
 	if kept == 0 || kept > maxPreparedBytes>>20 || ls.youngBytes < 0 {
-		t.Errorf("%d leads of 1 MiB are kept", kept)
+		t.Errorf("%d prepared ballots of 1 MiB are kept", kept)
 	}
 }
 

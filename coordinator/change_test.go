@@ -110,7 +110,7 @@ func TestClosedPreparedBallotIsNotUsed(t *testing.T) {
 			lead = causal.HLC(res.State.Ballot().Next().Number)
 			synctest.Wait()
 			if got := places[1].messageCount(register.Prepare); got != step.prepares {
-				t.Errorf("after change %d an owner was asked for %d promises, want %d", i, got, step.prepares)
+				t.Errorf("after change %d an owner got %d prepare messages, want %d", i, got, step.prepares)
 			}
 		}
 	})
@@ -140,7 +140,7 @@ func TestChangeWithOneOwnerDown(t *testing.T) {
 					}
 					time.Sleep(time.Minute)
 					if owed := places[0].hinted(item); (len(owed) == 1 && owed[0] == places[lost].id) != (away.delay == 0) {
-						t.Errorf("%v are reminded of the item", owed)
+						t.Errorf("hints are stored for %v", owed)
 					}
 				})
 			})
@@ -160,7 +160,7 @@ func TestRejectingOwnerGetsHint(t *testing.T) {
 		wantValue(t, change(t, places[0], request(item, 1, conditionalPut("b", Condition{}))), 0, "b")
 		synctest.Wait()
 		if owed := places[0].hinted(item); len(owed) != 1 || owed[0] != places[2].id {
-			t.Errorf("%v are reminded of the item, want %v", owed, places[2].id)
+			t.Errorf("hints are stored for %v, want %v", owed, places[2].id)
 		}
 	})
 }
@@ -235,14 +235,14 @@ func TestConcurrentAdds(t *testing.T) {
 		}
 		all.Wait()
 		if len(told)+untold != callers*each || untold > callers {
-			t.Errorf("%d different numbers were told, and %d were not, want %d", len(told), untold, callers*each)
+			t.Errorf("%d distinct sums and %d results without a sum, want %d in total", len(told), untold, callers*each)
 		}
 		if got := linearizableValue(t, places[2], item); got != fmt.Sprint(callers*each) {
 			t.Errorf("the number is %s, want %d", got, callers*each)
 		}
 		accepts := places[0].messageCount(register.Accept)
 		if accepts >= callers*each {
-			t.Errorf("%d rounds for %d changes: they did not go together", accepts, callers*each)
+			t.Errorf("%d rounds for %d changes: they were not batched", accepts, callers*each)
 		}
 	})
 }
@@ -264,16 +264,16 @@ func TestRepeatedChange(t *testing.T) {
 		change(t, places[0], request(item, 3, Change{Write: causal.Write{Tombstone: true}}))
 		for _, n := range places {
 			if again := change(t, n, refused); !again.IsDuplicate || again.RefusalReason != PreviouslyRefused {
-				t.Errorf("a refused change that comes once more: %+v", again)
+				t.Errorf("retry of a refused change: %+v", again)
 			}
 			if again := change(t, n, applied); !again.IsDuplicate || again.RefusalReason != 0 ||
 				again.Dot != (causal.Dot{}) {
-				t.Errorf("an applied change that comes once more: %+v", again)
+				t.Errorf("retry of an applied change: %+v", again)
 			}
 		}
 		applied.Write.RequestID = requestIDAt(time.Now().Add(-causal.RetryWindow-time.Second).UnixMilli(), 7)
 		if _, err := places[0].coord.Change(t.Context(), applied); !errors.Is(err, ErrRequestIDExpired) {
-			t.Errorf("a request of a minute ago: %v", err)
+			t.Errorf("a request older than the retry window: %v", err)
 		}
 	})
 }
@@ -304,13 +304,13 @@ func TestDelayedFirstAttempt(t *testing.T) {
 			callers.Wait()
 		}
 		if _, err := places[0].coord.Change(t.Context(), stopped); !errors.Is(err, ErrRequestIDExpired) {
-			t.Errorf("a request that was made before it came: %v", err)
+			t.Errorf("a first attempt that arrives after its retry: %v", err)
 		}
 		wantValue(t, change(t, places[0], late), 0, "1102")
 		change(t, places[0], request(item, 2000, add))
 		late.IsRetry = true
 		if _, err := places[0].coord.Change(t.Context(), late); !errors.Is(err, ErrRequestIDExpired) {
-			t.Errorf("the same once more: %v", err)
+			t.Errorf("retry of the delayed request: %v", err)
 		}
 	})
 }
@@ -320,7 +320,7 @@ func TestDelayedFirstAttempt(t *testing.T) {
 // the true one.
 func TestChangeWithoutAMajority(t *testing.T) {
 	for _, taken := range []bool{false, true} {
-		t.Run(fmt.Sprintf("taken %t", taken), func(t *testing.T) {
+		t.Run(fmt.Sprintf("accepted %t", taken), func(t *testing.T) {
 			bubble(t, func(t *testing.T) {
 				c := newFakeCluster(t, 3)
 				item, places := c.item("k", 3)
@@ -346,7 +346,7 @@ func TestChangeWithoutAMajority(t *testing.T) {
 					t.Errorf("without a majority: %v", err)
 				}
 				if took := time.Since(begun); took != time.Second {
-					t.Errorf("told after %v", took)
+					t.Errorf("Change returned after %v", took)
 				}
 				places[0].setFaults(0, true, false)
 				places[1].setFaults(0, false, false)
@@ -355,7 +355,7 @@ func TestChangeWithoutAMajority(t *testing.T) {
 				req.IsRetry = true
 				res := change(t, places[2], req)
 				if wantValue(t, res, 0, "1"); res.IsDuplicate != taken {
-					t.Errorf("asked again: %+v", res)
+					t.Errorf("retry: %+v", res)
 				}
 				places[0].setFaults(0, false, false)
 				wantValue(t, change(t, places[0], request(item, 3, Change{IsIncrement: true, Delta: 1})), 0, "2")
@@ -425,7 +425,7 @@ func TestCompetingProposers(t *testing.T) {
 		both.Wait()
 		res := change(t, places[2], request(item, 1<<15, conditionalPut("", Condition{Kind: IfAbsent})))
 		if got := len(valueOf(res.State)); got != 2*each {
-			t.Errorf("%d changes are there, want %d", got, 2*each)
+			t.Errorf("%d changes were applied, want %d", got, 2*each)
 		}
 	})
 }
@@ -520,7 +520,7 @@ func TestReportedStateIsChosen(t *testing.T) {
 				valueOf(res.State), len(proposals), err)
 		}
 		if got := linearizableValue(t, places[1], item); got != "old" {
-			t.Errorf("%q is there", got)
+			t.Errorf("the value is %q", got)
 		}
 	})
 }
@@ -552,7 +552,7 @@ func TestChangeReevaluationFails(t *testing.T) {
 			t.Errorf("%v", err)
 		}
 		if _, err := coord.Change(t.Context(), request(item, 2, conditionalPut("b", Condition{}))); err != broken {
-			t.Errorf("a change that was never judged: %v", err)
+			t.Errorf("a change that was never evaluated: %v", err)
 		}
 		places[2].setFaults(0, true, false) // force a read from the owner that accepted "a"
 		if got := linearizableValue(t, places[1], item); got != "a" {
@@ -648,7 +648,7 @@ func TestChangeDuringRebalance(t *testing.T) {
 		begun := time.Now()
 		wantValue(t, change(t, at, request(m.item, 2, Change{IsIncrement: true, Delta: 1})), 0, "2")
 		if at.epochFetches == 0 || at.currentEpoch() != m.joint || time.Since(begun) != 0 {
-			t.Errorf("asked for an epoch %d times, and took %v", at.epochFetches, time.Since(begun))
+			t.Errorf("fetched the epoch %d times, and took %v", at.epochFetches, time.Since(begun))
 		}
 		synctest.Wait()
 		for i, lost := range [][]*fakeNode{nodesExcept(m.base, m.next), nodesExcept(m.next, m.base)} {
@@ -679,7 +679,7 @@ func TestChangeDuringRebalance(t *testing.T) {
 		// must have been.
 		if n, _ := parseNumber(&change(t, nodesExcept(m.next, m.base)[0],
 			request(m.item, 6, Change{IsIncrement: true, Delta: 1})).State.Versions[0], true); n < 3 || n > 5 {
-			t.Errorf("the number is %d after the move", n)
+			t.Errorf("the number is %d after the rebalance", n)
 		}
 	})
 }

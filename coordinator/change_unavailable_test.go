@@ -87,7 +87,7 @@ func TestOversizedChangeIsRejected(t *testing.T) {
 			}
 		}
 		if got := linearizableValue(t, places[1], item); got != "c" {
-			t.Errorf("%q is there", got)
+			t.Errorf("the value is %q", got)
 		}
 	})
 }

@@ -46,7 +46,7 @@ func TestPutReachesAllOwners(t *testing.T) {
 		synctest.Wait()
 		for i, n := range places {
 			if got := len(n.state(item).Versions); got != map[bool]int{true: 1, false: 0}[i < 3] {
-				t.Errorf("place %d holds %d versions", i, got)
+				t.Errorf("replica %d holds %d versions", i, got)
 			}
 		}
 	})
@@ -110,7 +110,7 @@ func TestRefusedStrictWriteHasNoEffect(t *testing.T) {
 		_, err := places[0].coord.Put(t.Context(), PutRequest{Item: item, Group: 3, W: 2, Strict: true, Write: write(1, "v", causal.Past{})})
 		var q *QuorumError
 		if !errors.As(err, &q) || !errors.Is(err, ErrTooFewLiveReplicas) || q.Required != 2 || q.Live != 1 {
-			t.Fatalf("error %v, want a refusal of 2 with 1 live", err)
+			t.Fatalf("error %v, want ErrTooFewLiveReplicas with 2 required and 1 live", err)
 		}
 		gone := write(2, "", causal.Past{})
 		gone.Tombstone = true
@@ -152,7 +152,7 @@ func TestPutOutcomeUnknownAfterDeadline(t *testing.T) {
 		defer cancel()
 		_, err := places[0].coord.Put(ctx, PutRequest{Item: item, Group: 3, W: 2, Write: write(1, "v", causal.Past{})})
 		if !errors.Is(err, ErrOutcomeUnknown) || !errors.Is(err, context.DeadlineExceeded) {
-			t.Fatalf("error %v, want unknown by the deadline", err)
+			t.Fatalf("error %v, want ErrOutcomeUnknown and DeadlineExceeded", err)
 		}
 	})
 }
@@ -209,7 +209,7 @@ func TestGetRepairsDivergentReplicas(t *testing.T) {
 			}
 		}
 		if holders < 2 {
-			t.Errorf("%d owners hold what was read, want N-R+1 = 2", holders)
+			t.Errorf("%d owners hold the value that was read, want N-R+1 = 2", holders)
 		}
 	})
 }
@@ -227,7 +227,7 @@ func TestReadFailsIfWriteBackFails(t *testing.T) {
 		defer coord.Close()
 		_, err := coord.Get(t.Context(), GetRequest{Item: item, Group: 3, R: 2, Strict: true})
 		if !errors.Is(err, ErrWriteBackFailed) {
-			t.Errorf("error %v, want unstable", err)
+			t.Errorf("error %v, want ErrWriteBackFailed", err)
 		}
 	})
 }
@@ -310,7 +310,7 @@ func TestRetryCreatesNoDuplicateVersion(t *testing.T) {
 		put(t, places[0], req)
 		synctest.Wait()
 		if res := put(t, places[0], req); !res.IsDuplicate {
-			t.Error("the same coordinator minted again")
+			t.Error("the same coordinator created a second version")
 		}
 		put(t, places[1], req) // another coordinator
 		synctest.Wait()
@@ -331,7 +331,7 @@ func TestCloseWaitsForBackgroundWork(t *testing.T) {
 		start := time.Now()
 		places[0].coord.Close()
 		if took := time.Since(start); took > 0 {
-			t.Errorf("close took %v: it must cancel what lingers", took)
+			t.Errorf("close took %v: it must cancel background writes", took)
 		}
 		if _, err := places[0].coord.Put(t.Context(), PutRequest{Item: item, Group: 3, W: 1}); !errors.Is(err, ErrClosed) {
 			t.Errorf("put after close: %v", err)
@@ -379,7 +379,7 @@ func TestSlowNodesAreUsedWhenAllAreSlow(t *testing.T) {
 		}
 		res := put(t, places[0], PutRequest{Item: item, Group: 3, W: 3, Write: write(1, "v", causal.Past{})})
 		if res.Fallbacks != 0 {
-			t.Errorf("%d fallbacks took the part of owners that are only slow", res.Fallbacks)
+			t.Errorf("%d fallbacks replaced owners that are only slow", res.Fallbacks)
 		}
 		if _, err := places[0].coord.Get(t.Context(), GetRequest{Item: item, Group: 3, R: 3}); err != nil {
 			t.Errorf("get: %v", err)
@@ -435,7 +435,7 @@ func TestMessageDeadlinesIgnoreWallClock(t *testing.T) {
 			}
 			until, _ := coord.messageContext(t.Context()).Deadline()
 			if left := time.Until(until); left <= 0 || left > lingerTimeout {
-				t.Errorf("off by %v: messages have %v", off, left)
+				t.Errorf("off by %v: the message timeout is %v", off, left)
 			}
 			coord.Close()
 		}

@@ -130,7 +130,7 @@ func TestDatacenterLevelsReportShortfall(t *testing.T) {
 		_, err = c.us[1].coord.Range(t.Context(), PageRequest{Bucket: 1, Group: 6, R: ring.LocalQuorum, LimitItems: 1})
 		wantQuorum(t, err, ErrTooFewLiveReplicas, "us", 2, 0, 1)
 		if got := holders(append(c.eu, c.us...), c.item, "b"); got > 0 {
-			t.Errorf("%d owners hold what was refused", got)
+			t.Errorf("%d owners hold the rejected write", got)
 		}
 		put(t, c.us[1], c.put(2, ring.LocalOne))
 		put(t, c.eu[0], c.put(3, ring.LocalQuorum))
@@ -157,7 +157,7 @@ func TestLocalLevelsNeedLocalOwner(t *testing.T) {
 			t.Errorf("route: %v", err)
 		}
 		if _, err = far.coord.Get(t.Context(), GetRequest{Item: item, Group: 1, R: ring.EachQuorum}); err != nil {
-			t.Errorf("each quorum of those that have any: %v", err)
+			t.Errorf("EachQuorum must skip datacenters without owners: %v", err)
 		}
 	})
 }
@@ -180,7 +180,7 @@ func TestWritesAreForwardedLocally(t *testing.T) {
 		for _, r := range []Route{each, c.nonOwner.coord.Route(c.item, 6, true)} {
 			if len(r.HealthyNodes) != 6 || !near(r.HealthyNodes[0]) || !near(r.HealthyNodes[2]) ||
 				near(r.HealthyNodes[3]) {
-				t.Errorf("want the near ones first: %+v", r)
+				t.Errorf("want local owners first: %+v", r)
 			}
 		}
 	})
@@ -205,11 +205,11 @@ func TestReadsPreferLocalOwners(t *testing.T) {
 			return far
 		}
 		if far := asked(); far != 0 {
-			t.Errorf("%d far nodes were asked", far)
+			t.Errorf("%d remote nodes were read", far)
 		}
 		c.setHealth(c.eu[1].id, Slow)
 		if far := asked(); far != 1 {
-			t.Errorf("%d far nodes were asked in the place of a slow one, want 1", far)
+			t.Errorf("%d remote nodes were read in the place of a slow one, want 1", far)
 		}
 	})
 }
@@ -231,7 +231,7 @@ func TestEachQuorumReadRepairsAllDatacenters(t *testing.T) {
 			t.Fatalf("%v, %v", values(got.State), err)
 		}
 		if held := holders(c.us, c.item, "b"); held < 2 {
-			t.Errorf("%d owners in us hold what was read", held)
+			t.Errorf("%d owners in us hold the value that was read", held)
 		}
 		got, err = c.us[1].coord.Get(t.Context(), c.get(ring.LocalQuorum))
 		if err != nil || !slices.Equal(values(got.State), []string{"b"}) {
@@ -314,7 +314,7 @@ func TestRemoteOwnersAreNotSlow(t *testing.T) {
 		}
 		res := put(t, c.eu[0], c.put(1, 5))
 		if late > 0 || len(res.Trace.Messages) != 6 || res.Trace.Duration != rtt {
-			t.Errorf("%d late, %d messages in %v", late, len(res.Trace.Messages), res.Trace.Duration)
+			t.Errorf("%d slow reports, %d messages in %v", late, len(res.Trace.Messages), res.Trace.Duration)
 		}
 		got, err := coord.Get(t.Context(), c.get(5))
 		if err != nil || len(got.Trace.Messages) != 5 {
@@ -328,7 +328,7 @@ func TestRemoteOwnersAreNotSlow(t *testing.T) {
 		c.markDown(c.us[0], c.us[1])
 		put(t, c.eu[0], c.put(2, 6))
 		if late != 1 {
-			t.Errorf("%d late, want the near one", late)
+			t.Errorf("%d slow reports, want 1 for the local owner", late)
 		}
 	})
 }
@@ -362,7 +362,7 @@ func TestLocalLevelsWhileDatacentersAreNamed(t *testing.T) {
 		c.setHealth(c.ids[4], Down)
 		c.setHealth(c.ids[5], Down)
 		if _, err := c.nodes[c.ids[0]].coord.Put(t.Context(), write); !errors.Is(err, ErrTooFewLiveReplicas) {
-			t.Errorf("with three of the six that were together: %v", err)
+			t.Errorf("with three of the six former owners down: %v", err)
 		}
 	})
 }

@@ -50,22 +50,22 @@ func TestEvaluate(t *testing.T) {
 		why    Refusal
 		value  string // the item's value afterwards
 	}{
-		{"anything", none, Change{Write: put}, register.Apply, 0, "new"},
-		{"absent, nothing there", none, Change{Write: put, If: Condition{Kind: IfAbsent}}, register.Apply, 0, "new"},
+		{"unconditional", none, Change{Write: put}, register.Apply, 0, "new"},
+		{"absent, no item", none, Change{Write: put, If: Condition{Kind: IfAbsent}}, register.Apply, 0, "new"},
 		{"absent, deleted", gone, Change{Write: put, If: Condition{Kind: IfAbsent}}, register.Apply, 0, "new"},
 		{"absent, expired", expired, Change{Write: put, If: Condition{Kind: IfAbsent}}, register.Apply, 0, "new"},
-		{"absent, there", seven, Change{Write: put, If: Condition{Kind: IfAbsent}}, register.Refuse, ConditionFalse, "7"},
+		{"absent, item exists", seven, Change{Write: put, If: Condition{Kind: IfAbsent}}, register.Refuse, ConditionFalse, "7"},
 		{"present", seven, Change{Write: put, If: Condition{Kind: IfPresent}}, register.Apply, 0, "new"},
-		{"present, nothing there", none, Change{Write: put, If: Condition{Kind: IfPresent}}, register.Refuse, ConditionFalse, ""},
+		{"present, no item", none, Change{Write: put, If: Condition{Kind: IfPresent}}, register.Refuse, ConditionFalse, ""},
 		{"present, deleted", gone, Change{Write: put, If: Condition{Kind: IfPresent}}, register.Refuse, ConditionFalse, ""},
 		{"present, expired: no slower clock may show it again", expired, Change{Write: put, If: Condition{Kind: IfPresent}}, register.RecordRefusal, ConditionFalse, ""},
 		{"that version", seven, Change{Write: put, If: Condition{Kind: IfVersion, Version: dotAt(baseMillis)}}, register.Apply, 0, "new"},
-		{"that version, with a note", noted, Change{Write: put, If: Condition{Kind: IfVersion, Version: dotAt(baseMillis)}}, register.Apply, 0, "new"},
+		{"that version, with a recorded rejection", noted, Change{Write: put, If: Condition{Kind: IfVersion, Version: dotAt(baseMillis)}}, register.Apply, 0, "new"},
 		{"another version", seven, Change{Write: put, If: Condition{Kind: IfVersion, Version: dotAt(baseMillis - 1)}}, register.Refuse, ConditionFalse, "7"},
 		{"that version, deleted", gone, Change{Write: put, If: Condition{Kind: IfVersion, Version: dotAt(baseMillis)}}, register.Refuse, ConditionFalse, ""},
 		{"that value", seven, Change{Write: put, If: Condition{Kind: IfValue, Value: []byte("7")}}, register.Apply, 0, "new"},
 		{"another value", seven, Change{Write: put, If: Condition{Kind: IfValue, Value: []byte("8")}}, register.Refuse, ConditionFalse, "7"},
-		{"an empty value, nothing there", none, Change{Write: put, If: Condition{Kind: IfValue}}, register.Refuse, ConditionFalse, ""},
+		{"an empty value, no item", none, Change{Write: put, If: Condition{Kind: IfValue}}, register.Refuse, ConditionFalse, ""},
 		{"seen", seven, Change{Write: with(seen), If: Condition{Kind: IfLatestSeen}}, register.Apply, 0, "new"},
 		{"seen by its request id", seven, Change{Write: with(causal.NewPast(nil,
 			[]causal.RequestID{requestIDAt(baseMillis, 1)})), If: Condition{Kind: IfLatestSeen}}, register.Apply, 0, "new"},
@@ -76,14 +76,14 @@ func TestEvaluate(t *testing.T) {
 		{"seen a value, purged", none, ifSeen(seven.Context()), register.Refuse, ConditionFalse, ""},
 		{"seen the tombstone", gone, ifSeen(gone.Context()), register.Apply, 0, "new"},
 		{"seen the tombstone, purged", none, ifSeen(gone.Context()), register.Apply, 0, "new"},
-		{"seen nothing, nothing there", none, ifSeen(causal.AbsentContext()), register.Apply, 0, "new"},
-		{"an empty context, nothing there", none, ifSeen(causal.Past{}), register.Apply, 0, "new"},
+		{"seen nothing, no item", none, ifSeen(causal.AbsentContext()), register.Apply, 0, "new"},
+		{"an empty context, no item", none, ifSeen(causal.Past{}), register.Apply, 0, "new"},
 		{"add", seven, add(-9), register.Apply, 0, "-2"},
 		{"add to nothing", none, add(3), register.Apply, 0, "3"},
-		{"add to what has expired", expired, add(3), register.Apply, 0, "3"},
+		{"add to an expired value", expired, add(3), register.Apply, 0, "3"},
 		{"add to text", made("seven", causal.Write{}, 0), add(1), register.Refuse, NotANumber, "seven"},
 		{"add too much", seven, add(math.MaxInt64 - 6), register.Refuse, IncrementOverflow, "7"},
-		{"add as much as there is room for", seven, add(math.MaxInt64 - 7), register.Apply, 0, "9223372036854775807"},
+		{"add up to MaxInt64", seven, add(math.MaxInt64 - 7), register.Apply, 0, "9223372036854775807"},
 		{"subtract too much", made("-2", causal.Write{}, 0), add(math.MinInt64 + 1), register.Refuse,
 			IncrementOverflow, "-2"},
 		{"enough", seven, Change{IsIncrement: true, Delta: -7, If: Condition{Kind: IfAtLeast, Min: 7}},
@@ -103,7 +103,7 @@ func TestEvaluate(t *testing.T) {
 				value = string(last.Value)
 			}
 			if got.decision != c.ruling || got.reason != c.why || value != c.value || got.requestIDExpired {
-				t.Fatalf("%+v with value %q, want ruling %d for reason %d and %q", got, value, c.ruling, c.why, c.value)
+				t.Fatalf("%+v with value %q, want decision %d for reason %d and %q", got, value, c.ruling, c.why, c.value)
 			}
 			if c.ruling == register.Apply || c.ruling == register.RecordRefusal {
 				return
@@ -112,7 +112,7 @@ func TestEvaluate(t *testing.T) {
 			// recorded, and applies to any further attempt.
 			noted := c.change.evaluate(c.base, dotAt(baseMillis+5), true)
 			if noted.decision != register.RecordRefusal || noted.reason != c.why {
-				t.Fatalf("again: %+v", noted)
+				t.Fatalf("first retry: %+v", noted)
 			}
 			why := PreviouslyRefused
 			if c.why == StaleFencingToken { // a token stays stale
@@ -120,7 +120,7 @@ func TestEvaluate(t *testing.T) {
 			}
 			if once := c.change.evaluate(noted.state, dotAt(baseMillis+6),
 				true); once.decision != register.AlreadyRefused || once.reason != why {
-				t.Errorf("once more: %+v", once)
+				t.Errorf("second retry: %+v", once)
 			}
 		})
 	}
@@ -135,7 +135,7 @@ func TestEvaluateDeduplicatesRequests(t *testing.T) {
 	state := second.evaluate(first.evaluate(causal.State{}, dotAt(baseMillis), false).state, dotAt(baseMillis+1), false).state
 	if got := first.evaluate(state, dotAt(baseMillis+2), true); got.decision != register.AlreadyApplied ||
 		got.reason != NotRefused {
-		t.Errorf("a change that comes once more: %+v", got)
+		t.Errorf("retry of an applied change: %+v", got)
 	}
 	third := Change{Write: causal.Write{RequestID: requestIDAt(baseMillis+2, 3)}, FencingToken: 49}
 	if got := third.evaluate(state, dotAt(baseMillis+2), false); got.reason != StaleFencingToken {
@@ -145,7 +145,7 @@ func TestEvaluateDeduplicatesRequests(t *testing.T) {
 		late := Change{Write: causal.Write{RequestID: requestIDAt(baseMillis+3, 4)}}
 		if got := late.evaluate(state, dotAt(baseMillis+4+causal.RetryWindow.Milliseconds()), again); !got.requestIDExpired ||
 			got.decision != register.Refuse {
-			t.Errorf("a request of a minute ago: %+v", got)
+			t.Errorf("a request older than the retry window: %+v", got)
 		}
 	}
 }

@@ -31,7 +31,7 @@ func TestGetOfAnExpiredItem(t *testing.T) {
 		live bool
 	}{
 		{"a millisecond early", time.Minute - time.Millisecond, true},
-		{"in time", time.Minute, false},
+		{"at expiry", time.Minute, false},
 	} {
 		t.Run(test.name, func(t *testing.T) {
 			bubble(t, func(t *testing.T) {
@@ -130,7 +130,7 @@ func TestARetryKeepsTheExpiry(t *testing.T) {
 		w.TTL = time.Minute
 		first := put(t, places[0], PutRequest{Item: item, Group: 3, W: 3, Write: w})
 		if first.Version.ExpiresAt.Millis() != first.Version.Dot.HLC.Millis()+60_000 {
-			t.Fatalf("minted at %v, expires at %v", first.Version.Dot.HLC, first.Version.ExpiresAt)
+			t.Fatalf("created at %v, expires at %v", first.Version.Dot.HLC, first.Version.ExpiresAt)
 		}
 		time.Sleep(30 * time.Second)
 		w.TTL = time.Hour

@@ -47,7 +47,7 @@ func TestReadsUseSameFallbacksAsWrites(t *testing.T) {
 					}
 				}
 				if len(list)-owners != len(wrote) {
-					t.Fatalf("item %d, owners %03b down: %d fallbacks are asked, %d stood in", i, down, len(list)-owners, len(wrote))
+					t.Fatalf("item %d, owners %03b down: reads use %d fallbacks, writes use %d", i, down, len(list)-owners, len(wrote))
 				}
 			}
 			for _, n := range places {
@@ -55,7 +55,7 @@ func TestReadsUseSameFallbacksAsWrites(t *testing.T) {
 			}
 		}
 		if far == 0 {
-			t.Error("the first fallback always stood in for the first owner: this shows nothing")
+			t.Error("too little coverage: fallbacks were always chosen in preference order")
 		}
 	})
 }

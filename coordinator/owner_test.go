@@ -67,7 +67,7 @@ func (n *fakeNode) handleVote(req *VoteRequest) (a register.Answer[causal.State]
 	case register.Accept:
 		value, err := causal.DecodeState(causal.AppendState(nil, req.Value))
 		if err != nil || len(value.Versions) != 1 || value.Versions[0].Paxos.Ballot != req.Ballot {
-			n.c.t.Errorf("an owner is to accept %+v at ballot %v: %v", req.Value, req.Ballot, err)
+			n.c.t.Errorf("invalid proposal %+v at ballot %v: %v", req.Value, req.Ballot, err)
 		}
 		a.Granted = r.Accept(req.Ballot, value, 0)
 	}

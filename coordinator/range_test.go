@@ -83,7 +83,7 @@ func readAll(t *testing.T, n *fakeNode, item causal.ItemKey, limit int, reverse 
 	var out []string
 	for pages := 0; ; pages++ {
 		if pages > 200 {
-			t.Fatal("no end of pages")
+			t.Fatal("pagination does not terminate")
 		}
 		page, err := n.coord.Range(t.Context(), req)
 		if err != nil {
@@ -138,7 +138,7 @@ func TestRangeWritesBackDivergentItems(t *testing.T) {
 			holders += len(n.state(item).Versions)
 		}
 		if holders < 2 {
-			t.Errorf("%d owners hold what was shown, want 2", holders)
+			t.Errorf("%d owners hold the returned state, want 2", holders)
 		}
 	})
 }
@@ -212,7 +212,7 @@ func TestRangeWritesBackLateOwnerState(t *testing.T) {
 			}
 		}
 		if holders < 2 {
-			t.Errorf("%d hold what was shown, want 2", holders)
+			t.Errorf("%d hold the returned state, want 2", holders)
 		}
 	})
 }

@@ -54,7 +54,7 @@ func newFakeRebalance(t *testing.T, nodes, before, gone, stay int) *fakeRebalanc
 			return m
 		}
 	}
-	t.Fatal("no item moves so")
+	t.Fatal("no item keeps the requested number of owners")
 	return nil
 }
 
@@ -157,17 +157,17 @@ func TestReadDuringRebalanceSeesWrites(t *testing.T) {
 		m.base[2].down = false
 		reads("written before", "a")
 		if got := holders(m.next, m.item, "a"); got < 2 {
-			t.Errorf("%d owners of the next layout hold what was read, want 2", got)
+			t.Errorf("%d owners of the next layout hold the value that was read, want 2", got)
 		}
 		synctest.Wait()
 		nodesExcept(m.next, m.base)[0].down = true
 		put(t, m.both[0], m.write(1))
 		synctest.Wait()
 		nodesExcept(m.next, m.base)[0].down = false
-		reads("written in it", "a", "b")
+		reads("written during the rebalance", "a", "b")
 		synctest.Wait()
 		m.epoch = &ring.Epoch{Number: 2, Base: m.to}
-		reads("over", "a", "b")
+		reads("after the rebalance", "a", "b")
 		put(t, m.next[1], m.write(2))
 		reads("written after it", "a", "b", "c")
 	})
@@ -186,7 +186,7 @@ func TestRebalanceReadUsesFewReplicas(t *testing.T) {
 		}
 		for _, msg := range res.Trace.Messages {
 			if !slices.Contains(m.both, m.nodes[msg.Node]) {
-				t.Errorf("asked %v, who does not stay", msg.Node)
+				t.Errorf("read from %v, which is not in both layouts", msg.Node)
 			}
 		}
 	})
@@ -243,7 +243,7 @@ func TestFallbackReplacesFutureOwner(t *testing.T) {
 			}
 		}
 		if len(hinted) != 2 || hinted[gone[0].id] != 1 || hinted[gone[1].id] != 1 {
-			t.Errorf("hints %v, want one for each of the owners to be that are down", hinted)
+			t.Errorf("hints %v, want one for each incoming owner that is down", hinted)
 		}
 		read := m.read()
 		read.Strict = false
@@ -307,7 +307,7 @@ func TestRangeDuringRebalance(t *testing.T) {
 			}
 		}
 		if base, next := holders(m.base, m.item, "v"), holders(m.next, m.item, "v"); base != 3 || next != 2 {
-			t.Errorf("%d and %d hold what was shown, want all that could be reached", base, next)
+			t.Errorf("%d and %d owners hold the returned state, want all that could be reached", base, next)
 		}
 		m.next[1].down = true
 		if _, err := m.base[0].coord.Range(t.Context(), m.page(true)); !errors.Is(err, ErrTooFewResponses) {

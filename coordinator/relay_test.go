@@ -57,7 +57,7 @@ func TestRelaySendsStateOnce(t *testing.T) {
 						want++
 					}
 					if !slices.Equal(r.via[n.id], []ring.NodeID{by}) {
-						t.Errorf("%v was sent it by way of %v, want %v", n.id, r.via[n.id], by)
+						t.Errorf("%v received the write via %v, want %v", n.id, r.via[n.id], by)
 					}
 				}
 				relayed := 0
@@ -89,7 +89,7 @@ func TestRelayFailure(t *testing.T) {
 				}
 				for _, n := range []*fakeNode{r.us[0], r.us[2]} {
 					if via := r.via[n.id]; len(via) != 2 || via[0] != r.us[1].id || !via[1].IsZero() {
-						t.Errorf("%v was sent it by way of %v", n.id, via)
+						t.Errorf("%v received the write via %v", n.id, via)
 					}
 				}
 				synctest.Wait()

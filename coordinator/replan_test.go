@@ -50,7 +50,7 @@ func TestRequestsAreReplanned(t *testing.T) {
 				t.Errorf("%d old owners and %d next ones hold it", base, next)
 			}
 			if len(res.State.Versions) != 1 || m.both[0].epochFetches != 1 || m.both[0].currentEpoch() != m.joint {
-				t.Errorf("%d versions, learnt %d times: %v", len(res.State.Versions), m.both[0].epochFetches, m.both[0].currentEpoch().Number)
+				t.Errorf("%d versions, %d epoch fetches: %v", len(res.State.Versions), m.both[0].epochFetches, m.both[0].currentEpoch().Number)
 			}
 		})
 	})
@@ -82,7 +82,7 @@ func TestRequestsAreReplanned(t *testing.T) {
 					items = len(page.Items)
 				}
 				if err != nil || items != 1 || by.epochFetches == 0 {
-					t.Errorf("%s: %d, %v; learnt %d times", read, items, err, by.epochFetches)
+					t.Errorf("%s: %d, %v; %d epoch fetches", read, items, err, by.epochFetches)
 				}
 			})
 		}
@@ -105,7 +105,7 @@ func TestRebalanceStartsDuringWrite(t *testing.T) {
 		})
 		put(t, m.both[0], m.write(1))
 		if next := holders(m.next, m.item, "b"); next < 2 || m.both[0].epochFetches == 0 {
-			t.Errorf("acknowledged with %d of the next owners; learnt %d times", next, m.both[0].epochFetches)
+			t.Errorf("acknowledged with %d of the next owners; %d epoch fetches", next, m.both[0].epochFetches)
 		}
 	})
 }
@@ -123,7 +123,7 @@ func TestReplanningEnds(t *testing.T) {
 		by := nodesExcept(m.base, m.next)[0]
 		_, err = by.coord.Put(t.Context(), m.write(1))
 		if !errors.Is(err, ErrOutcomeUnknown) || !errors.Is(err, ErrNotCoordinator) {
-			t.Errorf("put by one that is no owner any more: %v", err)
+			t.Errorf("put by a former owner: %v", err)
 		}
 	})
 	bubble(t, func(t *testing.T) {
@@ -132,12 +132,12 @@ func TestReplanningEnds(t *testing.T) {
 		unlearnt := 0
 		by.coord.cluster.(*fakeView).fetchEpoch = func(context.Context, ring.NodeID, uint64) error { unlearnt++; return errDown }
 		if _, err := by.coord.Put(t.Context(), m.write(1)); !errors.Is(err, ErrOutcomeUnknown) || unlearnt != 1 {
-			t.Errorf("put that can't learn: %v, after %d tries", err, unlearnt)
+			t.Errorf("put whose epoch fetch fails: %v, after %d tries", err, unlearnt)
 		}
 		// A fetch that succeeds without advancing the epoch is not repeated.
 		by.coord.cluster.(*fakeView).fetchEpoch = func(context.Context, ring.NodeID, uint64) error { unlearnt++; return nil }
 		if _, err := by.coord.Get(t.Context(), m.read()); !errors.Is(err, ErrTooFewResponses) || unlearnt != 2 {
-			t.Errorf("get that learns nothing: %v, after %d tries", err, unlearnt)
+			t.Errorf("get whose epoch fetch returns no newer epoch: %v, after %d tries", err, unlearnt)
 		}
 	})
 }
@@ -193,7 +193,7 @@ func TestRestore(t *testing.T) {
 			}
 		})
 	})
-	t.Run("given up in time", func(t *testing.T) {
+	t.Run("deadline", func(t *testing.T) {
 		bubble(t, func(t *testing.T) {
 			m := newFakeRebalance(t, 8, 5, 2, 1)
 			for _, n := range m.next {

@@ -70,15 +70,15 @@ func TestRequestLoop(t *testing.T) {
 		senders.Wait()
 		<-l.ended
 		if l.handledAnswers != due || l.lost != 0 || l.replyCount != 1 || l.outcome != nil {
-			t.Fatalf("round %d: took %d of %d, %d lost, replied %d times with %v", round, l.handledAnswers, due, l.lost, l.replyCount, l.outcome)
+			t.Fatalf("round %d: handled %d of %d, %d lost, replied %d times with %v", round, l.handledAnswers, due, l.lost, l.replyCount, l.outcome)
 		}
 		l.post(event{}) // a duplicate after the loop has finished
 		if l.handledAnswers != due {
-			t.Fatal("took what came after the end")
+			t.Fatal("handled an event after the loop finished")
 		}
 	}
 	if len(c.timeouts) != 0 {
-		t.Errorf("%d runs are still watched", len(c.timeouts))
+		t.Errorf("%d requests are still tracked for timeouts", len(c.timeouts))
 	}
 }
 
@@ -99,7 +99,7 @@ func TestRequestLoopDuringClose(t *testing.T) {
 		others.Wait() // Close waits for the loop to finish
 		<-l.ended
 		if l.handledAnswers != 3 || l.lost == 0 || l.replyCount != 1 {
-			t.Fatalf("round %d: took %d of 3, %d lost, replied %d times", round, l.handledAnswers, l.lost, l.replyCount)
+			t.Fatalf("round %d: handled %d of 3, %d lost, replied %d times", round, l.handledAnswers, l.lost, l.replyCount)
 		}
 	}
 }
@@ -114,7 +114,7 @@ func TestRequestLoopTimeouts(t *testing.T) {
 		after time.Duration
 	}{
 		{"deadline", 0, context.DeadlineExceeded, time.Second},
-		{"gone", 310 * time.Millisecond, context.Canceled, 310*time.Millisecond + cancelPollInterval},
+		{"canceled", 310 * time.Millisecond, context.Canceled, 310*time.Millisecond + cancelPollInterval},
 	} {
 		t.Run(c.name, func(t *testing.T) {
 			bubble(t, func(t *testing.T) {
@@ -134,20 +134,20 @@ func TestRequestLoopTimeouts(t *testing.T) {
 				synctest.Wait()
 				l.mu.Lock() // the loop is idle, and takes mu before it resumes
 				if l.late != 1 || l.replyCount != 0 {
-					t.Errorf("%d places are late, and the run has replied %d times", l.late, l.replyCount)
+					t.Errorf("%d replicas are slow, and the loop has replied %d times", l.late, l.replyCount)
 				}
 				l.mu.Unlock()
 				time.Sleep(c.after - time.Since(begun) + time.Millisecond)
 				synctest.Wait()
 				l.mu.Lock()
 				if l.late != 2 || l.replyCount != 1 || !errors.Is(l.outcome, c.want) || l.handledAnswers != 0 {
-					t.Errorf("%d places are late, and the run has replied %d times with %v", l.late, l.replyCount, l.outcome)
+					t.Errorf("%d replicas are slow, and the loop has replied %d times with %v", l.late, l.replyCount, l.outcome)
 				}
 				l.mu.Unlock()
 				<-l.ended
 				if took := time.Since(begun); l.lost != 2 || took < lingerTimeout ||
 					took > lingerTimeout+cancelPollInterval {
-					t.Errorf("%d answers were given up after %v", l.lost, took)
+					t.Errorf("%d answers were abandoned after %v", l.lost, took)
 				}
 			})
 		})
@@ -180,7 +180,7 @@ func TestFallbackAfterReply(t *testing.T) {
 		time.Sleep(100 * time.Millisecond)
 		synctest.Wait()
 		if got := values(places[3].state(item)); len(got) != 1 || !slices.Contains(places[3].hinted(item), places[2].id) {
-			t.Errorf("the stand-in has %v, and hints for %v", got, places[3].hinted(item))
+			t.Errorf("the fallback has %v, and hints for %v", got, places[3].hinted(item))
 		}
 	})
 }

@@ -42,7 +42,7 @@ func TestProposalReachesLocalNodeFirst(t *testing.T) {
 				t.Errorf("%q, %v", valueOf(got.State), err)
 			}
 			if len(asked) == 0 || asked[0] != n.id {
-				t.Errorf("to accept it %v were asked", asked)
+				t.Errorf("Accept was sent to %v, want the local node first", asked)
 			}
 		})
 	}

@@ -25,7 +25,7 @@ func TestHintsOutliveAnyOutage(t *testing.T) {
 				t.Fatalf("after %v: %+v", time.Since(first), stats)
 			}
 			if oldest := time.UnixMilli(int64(stats[0].OldestCreatedAt.Millis())); oldest.Sub(first).Abs() > time.Second {
-				t.Errorf("after %v the oldest hint is said to be of %v, want %v", time.Since(first), oldest, first)
+				t.Errorf("after %v the oldest hint dates from %v, want %v", time.Since(first), oldest, first)
 			}
 			g.stop()
 			if err := g.store.Close(); err != nil {
@@ -37,13 +37,13 @@ func TestHintsOutliveAnyOutage(t *testing.T) {
 		g.run()
 		pause(time.Minute)
 		if got := g.deliveredTo(peer); len(got) != 0 {
-			t.Fatalf("%d were sent to a target that is away", len(got))
+			t.Fatalf("%d were sent to a target that is down", len(got))
 		}
 		g.setDown(peer, false)
 		g.r.Wake(peer)
 		pause(time.Minute)
 		if got := g.deliveredTo(peer); len(got) != len(want) || g.pendingHints(peer) != 0 {
-			t.Errorf("the target took %d of %d, %d are left", len(got), len(want), g.pendingHints(peer))
+			t.Errorf("the target accepted %d of %d, %d are left", len(got), len(want), g.pendingHints(peer))
 		}
 	})
 }

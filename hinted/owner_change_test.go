@@ -37,7 +37,7 @@ func TestRedirectedHintsDoNotWaitForTarget(t *testing.T) {
 		time.Sleep(time.Second)
 		synctest.Wait()
 		if got := g.deliveredTo(peer); !slices.Equal(got, []string{"m1", "m2"}) {
-			t.Fatalf("sent %v, want those that have moved", got)
+			t.Fatalf("sent %v, want the items whose owners changed", got)
 		}
 		if got := g.store.HintStore().Stats(); len(got) != 1 || got[0].Items != 2 {
 			t.Errorf("left: %v", got)
@@ -53,7 +53,7 @@ func TestRedirectedHintsDoNotWaitForTarget(t *testing.T) {
 		time.Sleep(time.Second)
 		synctest.Wait()
 		if got := g.deliveredTo(peer); !slices.Equal(got[2:], []string{"stays1", "stays2"}) {
-			t.Errorf("sent %v once it was back", got[2:])
+			t.Errorf("sent %v after the target recovered", got[2:])
 		}
 	})
 }

@@ -213,10 +213,10 @@ func TestHintsAreSentOldestFirstAfterRestart(t *testing.T) {
 		g.run()
 		pause(10 * time.Millisecond)
 		if got := g.deliveredTo(peer); !slices.Equal(got, want) {
-			t.Errorf("the target took %v, want %v", got, want)
+			t.Errorf("the target accepted %v, want %v", got, want)
 		}
 		if got := g.deliveredTo(other); !slices.Equal(got, wantOther) {
-			t.Errorf("the other target took %v, want %v", got, wantOther)
+			t.Errorf("the other target accepted %v, want %v", got, wantOther)
 		}
 		if n := g.pendingHints(peer) + g.pendingHints(other); n != 0 {
 			t.Errorf("%d hints are left", n)
@@ -249,7 +249,7 @@ func TestHintsAreAcknowledgedIndividually(t *testing.T) {
 			t.Errorf("%d hints are left", n)
 		}
 		if got := g.deliveredTo(peer); len(got) != 10 {
-			t.Errorf("the target took %v", got)
+			t.Errorf("the target accepted %v", got)
 		}
 		if s := g.r.Stats(); s.Delivered != 10 || s.Failed != 4 {
 			t.Errorf("stats are %+v", s)
@@ -269,11 +269,11 @@ func TestItemChangedInFlightIsResent(t *testing.T) {
 		g.run()
 		pause(10 * time.Millisecond)
 		if got := g.deliveredTo(peer); !slices.Equal(got, []string{"a", "a"}) {
-			t.Fatalf("the target took %v", got)
+			t.Fatalf("the target accepted %v", got)
 		}
 		state, err := g.store.Get(context.Background(), key("a"))
 		if err != nil || state.Digest() != last {
-			t.Errorf("what was sent last is not the present state (%v)", err)
+			t.Errorf("the last state sent is not the current state (%v)", err)
 		}
 		if s := g.r.Stats(); s.Changed != 1 || s.Delivered != 1 || g.pendingHints(peer) != 0 {
 			t.Errorf("stats are %+v", s)
@@ -301,7 +301,7 @@ func TestReplayPausesWhileTargetIsDown(t *testing.T) {
 		g.r.Wake(peer)
 		pause(10 * time.Second)
 		if got := g.deliveredTo(peer); !slices.Equal(got, want) {
-			t.Errorf("the target took %v, want %v", got, want)
+			t.Errorf("the target accepted %v, want %v", got, want)
 		}
 	})
 }
@@ -385,7 +385,7 @@ func TestOnlyOwnersKeepRecords(t *testing.T) {
 			pause(2 * time.Second)
 			state, err := g.store.Get(context.Background(), key("a"))
 			if err != nil || state.Live() != owner {
-				t.Errorf("owner %v: the record is there: %v (%v)", owner, state.Live(), err)
+				t.Errorf("owner %v: record present: %v (%v)", owner, state.Live(), err)
 			}
 		})
 	}
@@ -411,7 +411,7 @@ func TestReplayResumesAfterRestart(t *testing.T) {
 			t.Fatalf("%d were sent before the restart, %d are left", before, g.pendingHints(peer))
 		}
 		if !slices.Equal(got, want) {
-			t.Errorf("the target took %v, want %v", got, want)
+			t.Errorf("the target accepted %v, want %v", got, want)
 		}
 	})
 }
@@ -447,7 +447,7 @@ func TestCorruptHintsDoNotBlockReplay(t *testing.T) {
 		g.run()
 		pause(time.Minute)
 		if got := g.deliveredTo(peer); len(got) != 2*maxBatchItems {
-			t.Errorf("the target took %v, want the %d that can be read", got, 2*maxBatchItems)
+			t.Errorf("the target accepted %v, want the %d that can be read", got, 2*maxBatchItems)
 		}
 		if s := g.r.Stats(); s.Corrupt != 2 || s.Delivered != 2*maxBatchItems {
 			t.Errorf("stats are %+v", s)

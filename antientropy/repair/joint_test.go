@@ -78,16 +78,16 @@ func TestRoundParticipantsAfterRingChange(t *testing.T) {
 	}
 	guardians := committed.Guardians(0, 1)
 	same("before any change", stable, stable.Guardians(0, 1))
-	same("after one", committed, everyone)
+	same("after a ring change", committed, everyone)
 	other := antientropy.GroupPartition{Group: 1, Partition: 1}
 	c.recordReply(committed.Number, fallbacks[0], []antientropy.GroupPartition{other, part}, []uint32{1})
-	same("one holds an old hint", committed, everyone)
+	same("a fallback holds an old hint", committed, everyone)
 	c.recordReply(committed.Number-1, fallbacks[0], []antientropy.GroupPartition{part}, nil)
-	same("one has attested at an epoch before", committed, everyone)
+	same("a fallback confirmed in an earlier epoch", committed, everyone)
 	for _, id := range fallbacks {
 		c.recordReply(committed.Number, id, []antientropy.GroupPartition{other, part}, []uint32{0})
 	}
-	same("all others hold none", committed, guardians)
+	same("no fallback holds old hints", committed, guardians)
 	next, err := committed.Begin(planOf(t, members[1:], 3, committed.Base))
 	if err != nil {
 		t.Fatal(err)

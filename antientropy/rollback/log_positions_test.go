@@ -54,7 +54,7 @@ func TestLogPositionsDetectRollback(t *testing.T) {
 				at.record(self, process, 0, allMembers)
 				lost := own.confirmOrDetectRollback(peer, at.recordedPosition(self), process, opened)
 				if lost > 0 != now.lacks {
-					t.Fatalf("process %d opens its log at %d, and the peer has heard of %d: found %d, want %v", process, opened, highest, lost, now.lacks)
+					t.Fatalf("process %d opens its log at %d, and the peer has recorded %d: found %d, want %v", process, opened, highest, lost, now.lacks)
 				}
 				if lost > 0 {
 					found++
@@ -83,7 +83,7 @@ func TestLogPositionsDetectRollback(t *testing.T) {
 		}
 	}
 	if found < 100 || sound < 1000 {
-		t.Errorf("%d old disks and %d others are too few to tell", found, sound)
+		t.Errorf("too little coverage: %d rollbacks and %d clean starts", found, sound)
 	}
 }
 
@@ -100,7 +100,7 @@ func TestLogPositionsEncoding(t *testing.T) {
 		}
 	}
 	if len(l.byNode) != 3 {
-		t.Errorf("strangers are remembered: %v", l.byNode)
+		t.Errorf("non-members were recorded: %v", l.byNode)
 	}
 	good := encoded(l)
 	for _, bad := range [][]byte{nil, {}, {2}, good[:len(good)-1], slices.Concat(good, good[1:])} {

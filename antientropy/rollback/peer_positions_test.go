@@ -86,16 +86,16 @@ func TestPeerPositionsAreSaved(t *testing.T) {
 	clocks := d.peerClockBounds
 	due := func() bool { return len(clocks.changedCh) > 0 }
 	if due() {
-		t.Error("nothing was told, and it is to be saved")
+		t.Error("a save is scheduled before any position was recorded")
 	}
 	clocks.record(ring.NodeID{1}, 7, 100, allMembers)
 	if !due() {
-		t.Error("news is not to be saved")
+		t.Error("a new position did not schedule a save")
 	}
 	<-clocks.changedCh
 	d.newSaver(clocks)(true)
 	if clocks.record(ring.NodeID{1}, 7, 90, allMembers); due() {
-		t.Error("nothing is new, and it is to be saved")
+		t.Error("an unchanged position scheduled a save")
 	}
 	again := &Detector{opts: d.opts, peerClockBounds: newPeerClockBounds(), peerLogPositions: newLogPositions()}
 	if err := again.loadPeerPositions(); err != nil || again.PeerClockBound(ring.NodeID{1}, 7) != 100 || again.PeerClockBound(ring.NodeID{1}, 8) != 0 {
@@ -105,6 +105,6 @@ func TestPeerPositionsAreSaved(t *testing.T) {
 		t.Fatal(err)
 	}
 	if d.newSaver(clocks)(true); !due() {
-		t.Error("what could not be saved is not tried again")
+		t.Error("a failed save is not retried")
 	}
 }

@@ -120,7 +120,7 @@ func TestKillAll(t *testing.T) {
 			break
 		}
 		if err == nil || ctx.Err() != nil {
-			t.Fatalf("a cluster of which no node runs: %v", err)
+			t.Fatalf("Get with all nodes down: %v", err)
 		}
 	}
 	for i := range cluster.Nodes() {
@@ -145,12 +145,12 @@ func TestStopAndKill(t *testing.T) {
 	cluster.Settle()
 	w := put(t, c, "stood in for", client.Sloppy(), client.W(client.All), client.WithExplain())
 	if w.Fallbacks != 2 {
-		t.Fatalf("%d stand-ins: %+v", w.Fallbacks, w.Explain)
+		t.Fatalf("%d fallbacks: %+v", w.Fallbacks, w.Explain)
 	}
 	for _, r := range w.Explain.Replicas {
 		for _, gone := range owners[:2] {
 			if r.Node == cluster.Name(gone) {
-				t.Fatalf("%s is gone and was asked", r.Node)
+				t.Fatalf("%s is down but was contacted", r.Node)
 			}
 		}
 	}
@@ -217,7 +217,7 @@ func TestOpen(t *testing.T) {
 	func() {
 		defer func() {
 			if r := fmt.Sprint(recover()); !strings.Contains(r, "invalid node 1") {
-				t.Errorf("a node that is not there: %s", r)
+				t.Errorf("Kill of a nonexistent node: %s", r)
 			}
 		}()
 		cluster.Kill(1)
@@ -232,7 +232,7 @@ func TestOpen(t *testing.T) {
 	}
 	for _, n := range []int{-1, clienttest.MaxNodes + 1} {
 		if _, err := clienttest.Open(clienttest.Options{Nodes: n}); err == nil {
-			t.Errorf("a cluster of %d nodes", n)
+			t.Errorf("Open accepted %d nodes", n)
 		}
 	}
 }
@@ -290,6 +290,6 @@ func TestErrorsNameReplicas(t *testing.T) {
 		}
 	}
 	if errors.Is(err, client.ErrOutcomeUnknown) && len(e.Failures) == 0 {
-		t.Errorf("nobody is named: %v", err)
+		t.Errorf("the error lists no failed replicas: %v", err)
 	}
 }

@@ -207,7 +207,7 @@ func TestSpansOfFailures(t *testing.T) {
 
 		cluster.Intercept(func(ctx context.Context, _ string, _ any) error { <-ctx.Done(); return ctx.Err() })
 		if _, err = c.Get(t.Context(), "default", key, client.Timeout(time.Second)); err == nil {
-			t.Fatal("nobody answers")
+			t.Fatal("Get succeeded although every node hangs")
 		}
 		if s = p.last(t); s.attributes["error.type"] != "DeadlineExceeded" ||
 			s.attributes["db.response.status_code"] != nil {

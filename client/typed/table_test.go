@@ -114,7 +114,7 @@ func TestTable(t *testing.T) {
 		}
 		check()
 		if _, seen, err = words.Get(ctx, "k"); !errors.Is(err, client.ErrNotFound) || seen.IsZero() {
-			t.Errorf("after a delete there is a context to write with: %v, %v", seen, err)
+			t.Errorf("Get after a delete must return a context and ErrNotFound: %v, %v", seen, err)
 		}
 	})
 }
@@ -137,9 +137,9 @@ func TestSiblings(t *testing.T) {
 			opts  []client.CallOption
 			want  set
 		}{
-			{"of the table", &merging, nil, set{"a", "b", "c", "d"}},
-			{"of the client", &plain, nil, set{"client"}},
-			{"of the call", &merging, []client.CallOption{client.WithResolver(keepOne(`["call"]`))}, set{"call"}},
+			{"table's Merge", &merging, nil, set{"a", "b", "c", "d"}},
+			{"client's Resolver", &plain, nil, set{"client"}},
+			{"call's Resolver", &merging, []client.CallOption{client.WithResolver(keepOne(`["call"]`))}, set{"call"}},
 		} {
 			if got, _, err := test.table.Get(ctx, "k", test.opts...); err != nil || !slices.Equal(got, test.want) {
 				t.Errorf("%s: %v, %v, want %v", test.name, got, err, test.want)
@@ -187,7 +187,7 @@ func TestUpdate(t *testing.T) {
 			return add("c")(s)
 		})
 		if err != nil || !slices.Equal(u.Value, set{"a", "b", "c", "z"}) || u.Versions != 1 {
-			t.Errorf("beside another: %+v, %v", u, err)
+			t.Errorf("with a concurrent write: %+v, %v", u, err)
 		}
 		if got := stored(t, c, key); !slices.Equal(got, []string{`["a","b","c","z"]`}) {
 			t.Errorf("stored %q", got)
@@ -253,7 +253,7 @@ func TestDecodeErrors(t *testing.T) {
 		}
 		check(err)
 		if u == nil || u.Written == nil || u.Value != nil {
-			t.Errorf("the value was written: %+v", u)
+			t.Errorf("want Written set and no Value: %+v", u)
 		}
 	})
 }
@@ -286,7 +286,7 @@ func TestBinaryKeys(t *testing.T) {
 			t.Error(err)
 		}
 		if n, _, err := counts.At(keys[1]).Get(ctx); err != nil || n != 1 {
-			t.Errorf("the item beside it: %d, %v", n, err)
+			t.Errorf("the item with another sort key: %d, %v", n, err)
 		}
 	})
 }

@@ -136,9 +136,9 @@ func (w incompleteWalk) violatedInvariant(g *Get) string {
 	case verdict == Agreed && g.resultDigest != w.held && !mayMiss:
 		return "the item is missed"
 	case verdict == ReadFailed && !mayLose:
-		return "the read is lost"
+		return "the read failed needlessly"
 	case verdict == ReadPending && !g.anyReplica(func(p *getReplica) bool { return p.reading }):
-		return "the read waits for nothing"
+		return "the read is pending with no request in flight"
 	}
 	return ""
 }

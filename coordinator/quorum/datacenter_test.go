@@ -144,7 +144,7 @@ func TestDatacenterReadsSeeIntersectingWrites(t *testing.T) {
 		done += w.done
 	}
 	if done < int(seeds) || promised < int(seeds) {
-		t.Fatalf("%d requests in %d worlds succeeded, %d promises: not worth much", done, seeds, promised)
+		t.Fatalf("too little coverage: %d requests succeeded in %d runs, %d intersections", done, seeds, promised)
 	}
 }
 
@@ -179,7 +179,7 @@ func TestWhichLevelsIntersect(t *testing.T) {
 			"local_quorum, quorum":                 {[]OwnerSet{c.majority(0)}, quorum, slices.Equal(c, datacenterSizes{2, 2})}, // 2 of 4 and 3 of 4
 		} {
 			if got := quorumsIntersect(n, p.w, p.r); got != p.want {
-				t.Error(fmt.Sprint(c, ": ", name, ": meet ", got))
+				t.Error(fmt.Sprint(c, ": ", name, ": intersect = ", got))
 			}
 		}
 	}

@@ -128,7 +128,7 @@ func checkStart(t *testing.T, plan GetPlan, actions []Action) {
 	}
 	for set := range ReplicaSet(1) << plan.NumCandidates {
 		if hasQuorumInEachSet(plan.specOwnerSets(), set) && cost(set) < cost(asked) || !hasQuorumInEachSet(plan.specOwnerSets(), asked) {
-			t.Fatalf("%+v: start %v, but %b will do", plan, actions, set)
+			t.Fatalf("%+v: start %v, but %b is sufficient", plan, actions, set)
 		}
 	}
 }
@@ -314,7 +314,7 @@ func (e *getExplorer) check(g *Get, h getHistory, facts []replicaFacts) {
 		e.t.Fatalf("%v: %+v, want %+v", h, g.WorstSetProgress(), count)
 	}
 	if behind := h.specStaleReplicas(facts); !slices.Equal(g.StaleReplicas(), behind) {
-		e.t.Fatalf("%v: behind %v, want %v", h, g.StaleReplicas(), behind)
+		e.t.Fatalf("%v: stale replicas %v, want %v", h, g.StaleReplicas(), behind)
 	}
 	reading, writing := 0, 0
 	for place, f := range facts {
@@ -323,7 +323,7 @@ func (e *getExplorer) check(g *Get, h getHistory, facts []replicaFacts) {
 			counts = f.holds
 		}
 		if g.IsPartOfResult(place) != counts {
-			e.t.Fatalf("%v: place %d counts: %v", h, place, g.IsPartOfResult(place))
+			e.t.Fatalf("%v: IsPartOfResult(%d) = %v", h, place, g.IsPartOfResult(place))
 		}
 		if f.reading {
 			reading++
@@ -333,7 +333,7 @@ func (e *getExplorer) check(g *Get, h getHistory, facts []replicaFacts) {
 		}
 	}
 	if g.Verdict() == ReadPending && reading == 0 || g.Verdict() == Conflict && g.WriteBackStarted() && writing == 0 {
-		e.t.Fatalf("%v: waits for nothing", h)
+		e.t.Fatalf("%v: pending with no request in flight", h)
 	}
 	e.checkIdle(g, h, facts)
 }
@@ -355,16 +355,16 @@ func (e *getExplorer) checkIdle(g *Get, h getHistory, facts []replicaFacts) {
 			actions = append(actions, append(g.MarkWriteBackAcked(place), g.MarkWriteBackFailed(place)...)...)
 		}
 		if len(actions) > 0 {
-			e.t.Fatalf("%v: idle events of place %d ask for %v", h, place, actions)
+			e.t.Fatalf("%v: spurious events for replica %d trigger %v", h, place, actions)
 		}
 	}
 	if verdict != Conflict || g.WriteBackStarted() {
 		if actions := g.StartWriteBack(digest(7)); actions != nil {
-			e.t.Fatalf("%v: a second join, or one without a conflict, asks for %v", h, actions)
+			e.t.Fatalf("%v: a repeated or needless StartWriteBack triggers %v", h, actions)
 		}
 	}
 	if !slices.Equal(before, g.replicas) || verdict != g.Verdict() {
-		e.t.Fatalf("%v: events that nobody waits for changed the tally", h)
+		e.t.Fatalf("%v: spurious events changed the state", h)
 	}
 }
 
@@ -409,7 +409,7 @@ func checkActions(t *testing.T, h getHistory, before []replicaFacts, ev getEvent
 	}
 	must := ev.kind == "fail" && !before[ev.place].replaced || ev.kind == "slow" && !before[ev.place].replaced && len(ev.actions) == 0
 	if must && h.state.verdict == ReadPending && h.plan.specSubstitute(ev.place, fresh, before) >= 0 {
-		t.Fatalf("%v: nobody replaces place %d", h, ev.place)
+		t.Fatalf("%v: no substitute for replica %d", h, ev.place)
 	}
 }
 
@@ -456,7 +456,7 @@ func checkJoin(t *testing.T, h getHistory, before []replicaFacts, ev getEvent) {
 		case f.votes() && f.digest == ev.digest:
 			holders++
 		case f.votes() && !sent:
-			t.Fatalf("%v: place %d is behind and not written to", h, place)
+			t.Fatalf("%v: stale replica %d gets no write-back", h, place)
 		case !f.votes() && sent:
 			others++
 		}

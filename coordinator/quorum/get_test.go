@@ -12,14 +12,14 @@ var old, newer, join = digest(0), digest(1), digest(2)
 func wantActions(t *testing.T, what string, got []Action, want ...Action) {
 	t.Helper()
 	if !slices.Equal(got, want) {
-		t.Fatalf("%s asks for %v, want %v", what, got, want)
+		t.Fatalf("%s triggers %v, want %v", what, got, want)
 	}
 }
 
 func wantGet(t *testing.T, g *Get, verdict GetVerdict, count Count, behind ...int) {
 	t.Helper()
 	if g.Verdict() != verdict || g.WorstSetProgress() != count || !slices.Equal(g.StaleReplicas(), behind) {
-		t.Fatalf("%v %+v, behind %v; want %v %+v, behind %v", g.Verdict(), g.WorstSetProgress(),
+		t.Fatalf("%v %+v, stale %v; want %v %+v, stale %v", g.Verdict(), g.WorstSetProgress(),
 			g.StaleReplicas(), verdict, count, behind)
 	}
 }
@@ -44,7 +44,7 @@ func TestGetStopsWhenQuorumAgrees(t *testing.T) {
 
 func TestGetRepairsLateAnswersAfterTheReply(t *testing.T) {
 	g := startGet(t, 3, 2, 3)
-	wantActions(t, "a late place", g.MarkSlow(1), Action{ReadFull, 2})
+	wantActions(t, "a slow replica", g.MarkSlow(1), Action{ReadFull, 2})
 	g.RecordReply(0, true, newer)
 	wantActions(t, "an answer", g.RecordReply(2, true, newer))
 	wantGet(t, g, Agreed, Count{Required: 2, Received: 2, Live: 3})
@@ -60,7 +60,7 @@ func TestGetAgreesDespiteDivergentReplica(t *testing.T) {
 	g.RecordReply(2, true, newer)
 	wantGet(t, g, Agreed, Count{Required: 2, Received: 3, Live: 3}, 1)
 	if g.IsPartOfResult(1) || !g.IsPartOfResult(2) || g.IsPartOfResult(3) {
-		t.Fatal("what was not agreed on counts")
+		t.Fatal("IsPartOfResult must hold only for replicas with the agreed digest")
 	}
 }
 
@@ -70,7 +70,7 @@ func TestGetWritesBackBeforeReplying(t *testing.T) {
 	wantActions(t, "another digest", g.RecordReply(1, false, newer), Action{ReadFull, 1})
 	wantActions(t, "a state, newer again", g.RecordReply(1, true, join))
 	wantGet(t, g, Conflict, Count{Required: 2, Received: 2, Live: 3})
-	wantActions(t, "the join", g.StartWriteBack(join), Action{WriteBack, 0})
+	wantActions(t, "write-back", g.StartWriteBack(join), Action{WriteBack, 0})
 	wantGet(t, g, Conflict, Count{Required: 2, Received: 1, Live: 3})
 	wantActions(t, "a write-back that failed", g.MarkWriteBackFailed(0), Action{WriteBack, 2})
 	g.MarkWriteBackAcked(2)
@@ -82,7 +82,7 @@ func TestGetFailsWithoutWriteBackQuorum(t *testing.T) {
 	g.RecordReply(0, true, old)
 	g.RecordReply(1, false, newer)
 	g.RecordReply(1, true, newer)
-	wantActions(t, "the join", g.StartWriteBack(newer), Action{WriteBack, 0})
+	wantActions(t, "write-back", g.StartWriteBack(newer), Action{WriteBack, 0})
 	wantActions(t, "a write-back that failed", g.MarkWriteBackFailed(0))
 	wantGet(t, g, ReadFailed, Count{Required: 2, Received: 1, Live: 1})
 }
@@ -93,7 +93,7 @@ func TestGetWritesBackToUnreadReplicas(t *testing.T) {
 	g.RecordReply(0, true, old)
 	g.RecordReply(1, false, newer)
 	g.RecordReply(1, true, newer)
-	wantActions(t, "the join", g.StartWriteBack(join),
+	wantActions(t, "write-back", g.StartWriteBack(join),
 		Action{WriteBack, 0}, Action{WriteBack, 1}, Action{WriteBack, 2}, Action{WriteBack, 3})
 }
 
@@ -112,14 +112,14 @@ func TestGetFetchesOneStateForEachDigest(t *testing.T) {
 
 func TestGetReplacesFailedRead(t *testing.T) {
 	g := startGet(t, 3, 2, 3)
-	wantActions(t, "a lost state", g.MarkReadFailed(0), Action{ReadFull, 2})
+	wantActions(t, "a failed full read", g.MarkReadFailed(0), Action{ReadFull, 2})
 	wantActions(t, "a full read without the state", g.RecordReply(2, false, newer))
 	wantGet(t, g, ReadFailed, Count{Required: 2, Live: 1})
 }
 
 func TestGetReplacesReplicaOnce(t *testing.T) {
 	g := startGet(t, 5, 2, 5)
-	wantActions(t, "a late place", g.MarkSlow(1), Action{ReadFull, 2})
+	wantActions(t, "a slow replica", g.MarkSlow(1), Action{ReadFull, 2})
 	wantActions(t, "its failure, replaced already", g.MarkReadFailed(1))
 }
 
@@ -127,7 +127,7 @@ func TestGetOfOneNeverWaits(t *testing.T) {
 	g := startGet(t, 3, 1, 3)
 	g.RecordReply(0, true, old)
 	wantGet(t, g, Agreed, Count{Required: 1, Received: 1, Live: 3})
-	wantActions(t, "a join without a conflict", g.StartWriteBack(join))
+	wantActions(t, "a write-back without a conflict", g.StartWriteBack(join))
 }
 
 func TestGetCountsFallbacks(t *testing.T) {

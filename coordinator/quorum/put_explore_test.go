@@ -187,7 +187,7 @@ func (e *putExplorer) visit(p *Put, h putHistory) bool {
 		}
 	}
 	if lost := p.Verdict() == PutFailed; lost == winnable {
-		e.t.Fatalf("%v: verdict %v, but can it still be won: %v", h, p.Verdict(), winnable)
+		e.t.Fatalf("%v: verdict %v, but can it still succeed: %v", h, p.Verdict(), winnable)
 	}
 	e.seen[key] = winnable
 	return winnable
@@ -202,7 +202,7 @@ func (e *putExplorer) step(p *Put, h putHistory, ev putEvent) bool {
 	}
 	for _, s := range sends {
 		if h.sentTo(s.Replica) || e.plan.Strict || s.Replica < e.plan.N || s.Owner >= e.plan.N {
-			e.t.Fatalf("%v: %v %d: %+v is no proper stand-in", h, ev.kind, ev.place, s)
+			e.t.Fatalf("%v: %v %d: %+v is not a valid fallback", h, ev.kind, ev.place, s)
 		}
 	}
 	if before := p.Verdict(); before != PutPending && next.Verdict() != before {
@@ -226,7 +226,7 @@ func apply(p *Put, ev putEvent) []Send {
 func (e *putExplorer) check(p *Put, h putHistory) {
 	count, verdict, owed := h.spec()
 	if p.WorstSetProgress() != count || p.Verdict() != verdict || !slices.Equal(p.HintTargets(), owed) {
-		e.t.Fatalf("%v: %+v %v owed %v, want %+v %v owed %v", h, p.WorstSetProgress(), p.Verdict(),
+		e.t.Fatalf("%v: %+v %v hints %v, want %+v %v hints %v", h, p.WorstSetProgress(), p.Verdict(),
 			p.HintTargets(), count, verdict, owed)
 	}
 	before := keyOf(p, h)
@@ -241,7 +241,7 @@ func (e *putExplorer) check(p *Put, h putHistory) {
 		}
 	}
 	if keyOf(p, h) != before {
-		e.t.Fatalf("%v: an event of a place that owes no answer changed the tally", h)
+		e.t.Fatalf("%v: an event for a replica with no write in flight changed the state", h)
 	}
 }
 

@@ -208,7 +208,7 @@ func TestPutJointRandom(t *testing.T) {
 		}
 	}
 	if won < 500 {
-		t.Fatalf("%d puts were won: not worth much", won)
+		t.Fatalf("too little coverage: %d puts succeeded", won)
 	}
 }
 
@@ -233,7 +233,7 @@ func walkPut(t *testing.T, rng *rand.Rand, plan PutPlan) Verdict {
 		}
 		count, verdict, owed := h.spec()
 		if p.WorstSetProgress() != count || p.Verdict() != verdict || !slices.Equal(p.HintTargets(), owed) {
-			t.Fatalf("%v: %+v %v owed %v, want %+v %v owed %v", h, p.WorstSetProgress(), p.Verdict(),
+			t.Fatalf("%v: %+v %v hints %v, want %+v %v hints %v", h, p.WorstSetProgress(), p.Verdict(),
 				p.HintTargets(), count, verdict, owed)
 		}
 		if len(events) == 0 {

@@ -26,7 +26,7 @@ func wantSends(t *testing.T, what string, got []Send, want ...Send) {
 func wantPut(t *testing.T, p *Put, verdict Verdict, count Count, owed ...int) {
 	t.Helper()
 	if p.Verdict() != verdict || p.WorstSetProgress() != count || !slices.Equal(p.HintTargets(), owed) {
-		t.Fatalf("%v %+v, owed %v; want %v %+v, owed %v", p.Verdict(), p.WorstSetProgress(), p.HintTargets(),
+		t.Fatalf("%v %+v, hints %v; want %v %+v, hints %v", p.Verdict(), p.WorstSetProgress(), p.HintTargets(),
 			verdict, count, owed)
 	}
 }
@@ -39,8 +39,8 @@ func TestPutWritesToAllOwnersAndWaitsForW(t *testing.T) {
 	wantPut(t, p, PutPending, Count{Required: 2, Received: 1, Live: 3}, 0, 2)
 	p.Ack(2)
 	wantPut(t, p, PutSucceeded, Count{Required: 2, Received: 2, Live: 3}, 0)
-	wantSends(t, "a late owner of a put that has won", p.MarkSlow(0))
-	wantSends(t, "a lost owner of a put that has won", p.MarkFailed(0), Send{3, 0})
+	wantSends(t, "a late owner after the put succeeded", p.MarkSlow(0))
+	wantSends(t, "a failed owner after the put succeeded", p.MarkFailed(0), Send{3, 0})
 	p.Ack(3)
 	wantPut(t, p, PutSucceeded, Count{Required: 2, Received: 3, Live: 3, Fallbacks: 1})
 }
@@ -51,7 +51,7 @@ func TestSloppyPutSkipsDownOwners(t *testing.T) {
 	p.Ack(0)
 	p.Ack(5)
 	wantPut(t, p, PutSucceeded, Count{Required: 2, Received: 2, Live: 3, Fallbacks: 1}, 1)
-	wantSends(t, "a lost stand-in when no fallback is left", p.MarkFailed(4))
+	wantSends(t, "a failed fallback when no fallback is left", p.MarkFailed(4))
 	wantPut(t, p, PutSucceeded, Count{Required: 2, Received: 2, Live: 2, Fallbacks: 1}, 1)
 }
 
@@ -60,7 +60,7 @@ func TestOwnerAndFallbackCountOnce(t *testing.T) {
 	p.Start()
 	wantSends(t, "a late owner", p.MarkSlow(1), Send{3, 1})
 	wantSends(t, "its failure, replaced already", p.MarkFailed(1))
-	wantSends(t, "a late stand-in", p.MarkSlow(3), Send{4, 1})
+	wantSends(t, "a late fallback", p.MarkSlow(3), Send{4, 1})
 	p.Ack(3)
 	p.Ack(4)
 	wantPut(t, p, PutPending, Count{Required: 2, Received: 1, Live: 3, Fallbacks: 1}, 0, 2)
@@ -89,7 +89,7 @@ func TestStrictPutTakesNoFallback(t *testing.T) {
 	p.Ack(0)
 	wantSends(t, "a late owner", p.MarkSlow(1))
 	wantPut(t, p, PutPending, Count{Required: 2, Received: 1, Live: 2}, 1, 2)
-	wantSends(t, "a lost owner", p.MarkFailed(1))
+	wantSends(t, "a failed owner", p.MarkFailed(1))
 	wantPut(t, p, PutFailed, Count{Required: 2, Received: 1, Live: 1}, 1, 2)
 	p.Ack(1)
 	wantPut(t, p, PutFailed, Count{Required: 2, Received: 1, Live: 1}, 1, 2)
@@ -113,8 +113,8 @@ func TestPutRefusal(t *testing.T) {
 		{"W above N", plan(4, false, 0), 3, true},
 		{"ring smaller than N", PutPlan{N: 3, W: 2, Up: []bool{true}}, 1, true},
 		{"ring of one, W=1", PutPlan{N: 3, W: 1, Up: []bool{true}}, 1, false},
-		{"no place of its own", plan(1, false, -1), 3, true},
-		{"no place at all", PutPlan{N: 3, W: 1, Self: 3}, 0, true},
+		{"coordinator is not a replica", plan(1, false, -1), 3, true},
+		{"no replicas", PutPlan{N: 3, W: 1, Self: 3}, 0, true},
 	} {
 		count, refused := c.plan.ShouldReject()
 		if want := (Count{Required: c.plan.W, Live: c.live}); count != want || refused != c.refused {
@@ -147,7 +147,7 @@ func TestFallbacksPreferOwnerDatacenter(t *testing.T) {
 	}
 	wantSends(t, "with the last owner down", NewPut(of(0, 2)).Start(), Send{0, 0}, Send{1, 1}, Send{5, 2})
 	wantSends(t, "with two down", NewPut(of(1, 0, 2)).Start(), Send{1, 1}, Send{5, 0}, Send{3, 2})
-	wantSends(t, "a fallback far away", NewPut(of(4, 0, 1)).Start(), Send{2, 2}, Send{4, 0}, Send{3, 1})
+	wantSends(t, "a remote fallback coordinates", NewPut(of(4, 0, 1)).Start(), Send{2, 2}, Send{4, 0}, Send{3, 1})
 	p := NewPut(of(1))
 	wantSends(t, "a failure", p.MarkFailed(0), Send{5, 0})
 	wantSends(t, "another one", p.MarkFailed(2), Send{3, 2})

@@ -26,7 +26,7 @@ func TestJointQuorumsIntersect(t *testing.T) {
 		done += w.simulate()
 	}
 	if done < int(seeds) {
-		t.Fatalf("%d requests in %d worlds succeeded: not worth much", done, seeds)
+		t.Fatalf("too little coverage: %d requests succeeded in %d runs", done, seeds)
 	}
 }
 
@@ -154,7 +154,7 @@ func (w *rebalanceSim) get(plan GetPlan) {
 			}
 		case Agreed, WrittenBack:
 			if result := w.result(g, states, full); w.promised&^result != 0 {
-				w.t.Fatalf("seed %d, move %v, R %v, W %v: read %b, promised %b; held %b", w.seed, w.move, w.r, w.w, result, w.promised, w.holds)
+				w.t.Fatalf("seed %d, owners %v, R %v, W %v: read %b, want at least %b; stored %b", w.seed, w.move, w.r, w.w, result, w.promised, w.holds)
 			} else {
 				w.promised |= result
 				w.done++

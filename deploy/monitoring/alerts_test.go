@@ -52,7 +52,7 @@ func TestAlertsHaveRunbooks(t *testing.T) {
 	for _, r := range alerts(t).Groups[0].Rules {
 		named = append(named, r.Alert)
 		if want := "https://github.com/starling-db/starling/blob/main/docs/operate/alerts.md#" + strings.ToLower(r.Alert); r.Annotations["runbook_url"] != want {
-			t.Errorf("%s leads to %q, want %q", r.Alert, r.Annotations["runbook_url"], want)
+			t.Errorf("%s links to %q, want %q", r.Alert, r.Annotations["runbook_url"], want)
 		}
 		if r.Labels["severity"] == "page" {
 			pages++
@@ -62,6 +62,6 @@ func TestAlertsHaveRunbooks(t *testing.T) {
 		t.Errorf("%s explains\n%q\nand the alerts are\n%q", manual, explained, named)
 	}
 	if pages > 8 {
-		t.Errorf("%d alerts wake people", pages)
+		t.Errorf("%d alerts have severity page, want at most 8", pages)
 	}
 }

@@ -8,7 +8,7 @@ import (
 	"testing"
 )
 
-var rewrite = flag.Bool("rewrite", false, "write dashboard.json anew")
+var rewrite = flag.Bool("rewrite", false, "regenerate dashboard.json")
 
 const dashboardFile = "dashboard.json"
 
@@ -40,7 +40,7 @@ func TestDashboardIsUpToDate(t *testing.T) {
 		}
 	}
 	if got, err := os.ReadFile(dashboardFile); err != nil || !bytes.Equal(got, want.Bytes()) {
-		t.Errorf("%s is not what panels_test.go says; run this test with -rewrite (%v)", dashboardFile, err)
+		t.Errorf("%s does not match panels_test.go; run this test with -rewrite (%v)", dashboardFile, err)
 	}
 }
 

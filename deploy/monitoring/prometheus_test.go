@@ -175,7 +175,7 @@ func (w *prometheusServer) checkLabelsExist() {
 		for _, group := range grouped.FindAllStringSubmatch(q, -1) {
 			for label := range strings.SplitSeq(group[1], ",") {
 				if !known[strings.TrimSpace(label)] {
-					w.t.Errorf("%s: no metric has the label %s, as far as is known: %v", q, label, slices.Sorted(maps.Keys(known)))
+					w.t.Errorf("%s: no metric has the label %s; known labels: %v", q, label, slices.Sorted(maps.Keys(known)))
 				}
 			}
 		}

@@ -23,10 +23,10 @@ func TestResumeRequestsCoverForSpooledChanges(t *testing.T) {
 		archived, spooled  int64
 		endsAt, beginsFrom int64 // in seconds; an endsAt of 0 means that peers are not asked
 	}{
-		"killed":                               {false, 3, 5, 3, 5},
-		"stopped, and the archive had all":     {true, 5, 5, 0, 5},
-		"stopped while the archive was away":   {true, 3, 5, 3, 5},
-		"killed, and nothing was in the spool": {false, 3, 0, 3, 3},
+		"killed":                           {false, 3, 5, 3, 5},
+		"stopped with everything archived": {true, 5, 5, 0, 5},
+		"stopped while the archive was unreachable": {true, 3, 5, 3, 5},
+		"killed, and nothing was in the spool":      {false, 3, 0, 3, 3},
 	} {
 		t.Run(name, func(t *testing.T) {
 			s, err := spool.Open(spool.Options{FS: vfs.NewMem(), Dir: "spool", MaxPendingBytes: 1 << 20, MaxRetainedBytes: 1 << 20, Retention: time.Hour})
@@ -47,13 +47,13 @@ func TestResumeRequestsCoverForSpooledChanges(t *testing.T) {
 			from := a.resumeFromSavedState(l, &pb.ArchiveMemory{Process: 7, Complete: c.complete,
 				Archived: uint64(second(c.archived))}, s)
 			if from != second(c.beginsFrom) {
-				t.Errorf("slices begin at %v, want %v", from, second(c.beginsFrom))
+				t.Errorf("log segments begin at %v, want %v", from, second(c.beginsFrom))
 			}
 			switch e := l.endedProcesses[7]; {
 			case (e != nil) != (c.endsAt > 0):
-				t.Errorf("the others are asked for %v", e)
+				t.Errorf("wrong takeover request: %v", e)
 			case e != nil && e.archivedUntil != second(c.endsAt):
-				t.Errorf("the others are asked for what is behind %v, want %v", e.archivedUntil, second(c.endsAt))
+				t.Errorf("peers are asked to take over changes after %v, want %v", e.archivedUntil, second(c.endsAt))
 			}
 		})
 	}

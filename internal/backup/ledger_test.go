@@ -57,7 +57,7 @@ func (k *ledgerCluster) checkFrontier(at byte, frontier causal.HLC, by byte) {
 		held = id(by)
 	}
 	if h, b := k.ledgers[id(at)].frontier(k.all); h != frontier || b != held {
-		k.t.Errorf("the frontier is %d, held back by %v, and not %d by %v", h, b, frontier, held)
+		k.t.Errorf("the frontier is %d, held back by %v; want %d, held back by %v", h, b, frontier, held)
 	}
 }
 
@@ -89,7 +89,7 @@ func TestDeadMemberChangesAreArchived(t *testing.T) {
 	k.tick()
 	k.checkFrontier(1, 30, 3)
 	if ended := k.ledgers[id(1)].report().GetEnded(); len(ended) != 1 || ended[0].GetProcess() != 3 || ended[0].GetArchived() != 30 {
-		t.Errorf("it asks to cover %v", ended)
+		t.Errorf("reported ended processes %v, want process 3 archived until 30", ended)
 	}
 	k.ledgers[id(1)].markTakenOver(3)
 	k.tick()
@@ -108,7 +108,7 @@ func TestDeadMemberChangesAreArchived(t *testing.T) {
 	k.tick()
 	k.checkFrontier(1, 85, 3)
 	if ended := back.report().GetEnded(); len(ended) != 1 || !ended[0].GetOwn() {
-		t.Errorf("it says that these have ended: %v", ended)
+		t.Errorf("reported ended processes %v, want only the member's own", ended)
 	}
 	back.markTakenOver(3)
 	back.archivedUntil = 95
@@ -117,7 +117,7 @@ func TestDeadMemberChangesAreArchived(t *testing.T) {
 	k.checkFrontier(1, 90, 0)
 	k.checkFrontier(3, 90, 1)
 	if n := len(k.ledgers[id(1)].endedProcesses) + len(back.endedProcesses); n != 0 {
-		t.Errorf("%d endings are left", n)
+		t.Errorf("%d ended processes remain", n)
 	}
 }
 
@@ -167,17 +167,17 @@ func TestPartitionedMemberRejoinsFrontier(t *testing.T) {
 	}
 	k.checkFrontier(1, 90, 0)
 	if len(k.ledgers[id(1)].progressByNode(k.all)) != 2 {
-		t.Error("the dead member is waited for")
+		t.Error("the frontier still waits for the dead member")
 	}
 	if h, _ := third.frontier(k.all); h != 30 {
-		t.Errorf("cut off, it takes %v for the frontier", h)
+		t.Errorf("the partitioned member's frontier is %v, want 30", h)
 	}
 	k.ledgers[id(3)] = third
 	third.archivedUntil = 50
 	k.tick()
 	k.checkFrontier(1, 50, 3)
 	if n := len(k.ledgers[id(1)].endedProcesses); n != 0 {
-		t.Errorf("%d endings are left", n)
+		t.Errorf("%d ended processes remain", n)
 	}
 }
 

@@ -35,7 +35,7 @@ func TestWatchStart(t *testing.T) {
 		"a time":                        {archiving: on(day.Add(-time.Hour)), from: day.Add(-time.Minute), want: day.Add(-time.Minute)},
 		"within a second":               {archiving: on(day.Add(-time.Hour)), from: day.Add(2700 * time.Millisecond), want: day.Add(2 * time.Second)},
 		"by a clock that is ahead":      {archiving: on(day.Add(-time.Hour)), from: now.Add(400 * time.Millisecond), want: day.Add(3 * time.Second)},
-		"to come": {archiving: on(day.Add(-time.Hour)), from: day.Add(time.Minute), reason: pb.Reason_REASON_INVALID_ARGUMENT,
+		"in the future": {archiving: on(day.Add(-time.Hour)), from: day.Add(time.Minute), reason: pb.Reason_REASON_INVALID_ARGUMENT,
 			says: "cannot start the change feed at 2026-05-04T12:01:00Z, which is in the future (cluster time: 2026-05-04T12:00:03Z)"},
 		"before the archive": {archiving: on(day.Add(-time.Hour).Add(time.Millisecond)), from: day.Add(-time.Hour), reason: pb.Reason_REASON_WATCH_TOO_OLD,
 			says: "the oldest retained changes were made at 2026-05-04T11:00:01Z"},
@@ -56,7 +56,7 @@ func TestWatchStart(t *testing.T) {
 			want = archive.BoundaryBefore(c.want)
 		}
 		if err != nil || since != want {
-			t.Errorf("%s: behind %v, %v; want %v", what, since, err, want)
+			t.Errorf("%s: starts after %v, %v; want %v", what, since, err, want)
 		}
 	}
 }

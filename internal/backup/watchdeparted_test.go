@@ -24,14 +24,14 @@ func TestWatchReadsDepartedNodes(t *testing.T) {
 		lost    bool
 		read    bool
 	}{
-		"left later":                      {history: epoch(4, committed, time.Hour), read: true},
-		"left just before":                {history: epoch(4, committed, -time.Second), read: true},
-		"left long before":                {history: epoch(4, committed, -time.Hour)},
-		"epoch forgotten":                 {history: epoch(70, committed, time.Hour), read: true},
-		"epoch forgotten long before":     {history: epoch(70, committed, -time.Hour)},
-		"only an earlier epoch is known":  {history: epoch(2, committed, -time.Hour), read: true},
-		"given up during a long move":     {history: epoch(4, begun, -time.Hour), read: true},
-		"lost in a ring that is long old": {history: epoch(4, committed, -time.Hour), lost: true, read: true},
+		"left later":                            {history: epoch(4, committed, time.Hour), read: true},
+		"left just before":                      {history: epoch(4, committed, -time.Second), read: true},
+		"left long before":                      {history: epoch(4, committed, -time.Hour)},
+		"epoch forgotten":                       {history: epoch(70, committed, time.Hour), read: true},
+		"epoch forgotten long before":           {history: epoch(70, committed, -time.Hour)},
+		"only an earlier epoch is known":        {history: epoch(2, committed, -time.Hour), read: true},
+		"declared dead during a long rebalance": {history: epoch(4, begun, -time.Hour), read: true},
+		"data lost long before":                 {history: epoch(4, committed, -time.Hour), lost: true, read: true},
 	} {
 		id := ring.NodeID{1}
 		w := new(Feed).Watch(1, nil, causal.NewHLC(since.UnixMilli(), 0), nil)

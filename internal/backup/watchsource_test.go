@@ -96,7 +96,7 @@ func TestWatchEndsWhenASourceKeepsFailing(t *testing.T) {
 			for ; err == nil && now.Sub(start) < 2*time.Minute; now = now.Add(time.Second) {
 				var whole bool
 				if whole, err = w.read(t.Context(), id(2), s, !c.departed); whole {
-					t.Fatal("the source counts as read")
+					t.Fatal("the source counts as fully read")
 				}
 			}
 			switch took := now.Sub(start); {
@@ -121,6 +121,6 @@ func TestWatchFollowsItsOwnNodeInTheArchive(t *testing.T) {
 	feed.archiver.ledger.archivedUntil = archive.BoundaryBefore(now)
 	s := &watchSource{emittedUntil: read, silentSince: now.Add(-silenceTimeout), archivedAtLastRead: &read}
 	if whole, _ := feed.Watch(1, nil, read, nil).read(t.Context(), feed.o.Self, s, true); whole {
-		t.Error("the source counts as read, although its newer changes were not")
+		t.Error("the source counts as fully read, although it has unread changes")
 	}
 }

@@ -65,7 +65,7 @@ func TestChecksDetectDefects(t *testing.T) {
 	found := strings.Join(append(b.open(server.URL), b.checkAccessibility()...), "\n")
 	for _, want := range []string{"scrolls sideways: it is 508 wide", `contrast 2.85 of "pale"`, "Content Security Policy", "a button has no name", "does not reach <a href"} {
 		if !strings.Contains(found, want) {
-			t.Errorf("nothing says %q:\n%s", want, found)
+			t.Errorf("no reported problem contains %q:\n%s", want, found)
 		}
 	}
 }
@@ -166,7 +166,7 @@ func TestRealNodes(t *testing.T) {
 		}
 	}
 	if took := time.Since(noticed); noticed.IsZero() || took > 2*time.Second {
-		t.Errorf("the page said so %v after the node had noticed", took)
+		t.Errorf("the page showed the failure %v after the node detected it", took)
 	}
 	if faults := b.takeLoggedErrors(); len(faults) > 0 {
 		t.Error(faults)

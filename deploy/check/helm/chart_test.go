@@ -110,7 +110,7 @@ func TestValues(t *testing.T) {
 					sets++
 					c := server(t, o)
 					if c.BootstrapExpect != want.expect || strings.Join(c.Join, " ") != want.join {
-						t.Errorf("%s: %d found a cluster by %v", o.Name, c.BootstrapExpect, c.Join)
+						t.Errorf("%s: BootstrapExpect is %d and Join is %v", o.Name, c.BootstrapExpect, c.Join)
 					}
 					if strings.Contains(values, "tls") != (c.Certs != "") {
 						t.Errorf("%s has its certificates in %q", o.Name, c.Certs)
@@ -126,7 +126,7 @@ func TestValues(t *testing.T) {
 						t.Errorf("%s runs %v", o.Name, got)
 					}
 					if o.Spec.Template.Labels["app.kubernetes.io/name"] == "starling" {
-						t.Errorf("%s: its pod gets requests of clients", o.Name)
+						t.Errorf("%s: the Service routes client requests to its pod", o.Name)
 					}
 					check(t, &o.Spec.Template)
 				}
@@ -189,7 +189,7 @@ func server(t *testing.T, set *appsv1.StatefulSet) config.Config {
 	check(t, &set.Spec.Template, "data")
 	for key, value := range set.Spec.Selector.MatchLabels {
 		if set.Spec.Template.Labels[key] != value {
-			t.Errorf("%s does not find its pods by %s=%s", set.Name, key, value)
+			t.Errorf("%s: selector %s=%s does not match its pods", set.Name, key, value)
 		}
 	}
 	env, err := kubernetes.Environ(root, &set.Spec.Template.Spec.Containers[0], kubernetes.Pod{Name: set.Name + "-1", IP: "10.1.2.3"})
@@ -226,7 +226,7 @@ func check(t *testing.T, pod *corev1.PodTemplateSpec, claims ...string) {
 			}
 		}
 		if s := c.SecurityContext; s == nil || !*s.ReadOnlyRootFilesystem || *s.AllowPrivilegeEscalation || !*pod.Spec.SecurityContext.RunAsNonRoot {
-			t.Errorf("%s may do more than it needs", c.Name)
+			t.Errorf("%s has unnecessary privileges", c.Name)
 		}
 	}
 }

@@ -45,7 +45,7 @@ func TestManifests(t *testing.T) {
 	all := decoded(t)
 	set, is := all["StatefulSet starling"].(*appsv1.StatefulSet)
 	if !is || t.Failed() {
-		t.Fatalf("there are %v", all)
+		t.Fatalf("StatefulSet starling is missing from %v", all)
 	}
 	nodes, is := all["Service "+set.Spec.ServiceName].(*corev1.Service)
 	if !is || nodes.Spec.ClusterIP != corev1.ClusterIPNone || !nodes.Spec.PublishNotReadyAddresses {

@@ -42,7 +42,7 @@ func TestPackagedNode(t *testing.T) {
 	})
 	mustRun(t, nil, binary, "health", "--http-addr", node.HTTP, "--wait", "1m")
 	if got := mustRun(t, nil, binary, "status", "--addr", node.Client, "-o", "json"); !strings.Contains(got, `"1.2.0-rc1"`) {
-		t.Errorf("the node does not say its version: %s", got)
+		t.Errorf("the node does not report its version: %s", got)
 	}
 	if got := mustRun(t, nil, binary, "version"); !regexp.MustCompile(`^starling 1\.2\.0-rc1 \([0-9a-f]{12}`).MatchString(got) {
 		t.Errorf("%q names no version and commit", got)
@@ -71,7 +71,7 @@ func TestSettingsFile(t *testing.T) {
 	}
 	for _, setting := range want.Text() {
 		if strings.Count(text, "\n"+config.StandardName(setting[0])+":") != 1 {
-			t.Errorf("%s is not there once", setting[0])
+			t.Errorf("%s must occur exactly once", setting[0])
 		}
 	}
 }
@@ -134,7 +134,7 @@ func TestInstallingStartsNothing(t *testing.T) {
 	} {
 		got := mustRun(t, []string{"PATH=" + stubs + ":" + os.Getenv("PATH")}, "sh", append([]string{filepath.Join(control, "postinst")}, c.args...)...)
 		if !strings.Contains(got, c.want) || c.want == "" && got != "" {
-			t.Errorf("%q: says %q, want %q", c.args, got, c.want)
+			t.Errorf("%q: printed %q, want %q", c.args, got, c.want)
 		}
 	}
 	called, err := os.ReadFile(calls)

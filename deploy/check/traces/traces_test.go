@@ -97,7 +97,7 @@ func TestTraces(t *testing.T) {
 				break
 			}
 			if time.Since(began) > 30*time.Second {
-				t.Fatalf("%s: the trace has %q, ours: %v", name, names, ours)
+				t.Fatalf("%s: the trace has %q, child of the caller: %v", name, names, ours)
 			}
 		}
 		if names, _ := got.spanNames(silent); len(names) > 0 {
