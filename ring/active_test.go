@@ -5,8 +5,8 @@ import (
 	"testing"
 )
 
-// TestEpochAgreesWithActiveLayouts compares the methods for an epoch's active layouts with the layouts themselves, during
-// rebalances and partition splits.
+// TestEpochAgreesWithActiveLayouts checks that an epoch's ownership queries, such as IsOwner and
+// ActiveOwners, return the union over its base and next layouts, during rebalances and splits.
 func TestEpochAgreesWithActiveLayouts(t *testing.T) {
 	var seven []Member
 	for i := range 7 {

@@ -100,8 +100,8 @@ func TestMayCommitIgnoresUnmovedPartitions(t *testing.T) {
 	}
 }
 
-// TestMayCommitIsMonotonic checks that additional facts never revoke permission to commit or to
-// drop a replica.
+// TestMayCommitIsMonotonic checks that once MayCommit or MayDrop allows an action, progress reports
+// from more nodes never disallow it.
 func TestMayCommitIsMonotonic(t *testing.T) {
 	r := rand.New(rand.NewPCG(96, 1))
 	joint := fiveNodeJointEpoch(t)

@@ -48,7 +48,7 @@ func randomHistory(r *rand.Rand, epochs int) history {
 		owners := slices.Clone(l.owners)
 		for range 2 {
 			p := r.IntN(4)
-			slices.Reverse(owners[p*l.replicas : (p+1)*l.replicas]) // changes the prefixes but not the full set
+			slices.Reverse(owners[p*l.replicas : (p+1)*l.replicas]) // changes the owners only for smaller N
 		}
 		return newLayout(version, l.members, 4, l.replicas, owners)
 	}
@@ -109,8 +109,9 @@ func TestFenceAgainstOracle(t *testing.T) {
 	}
 }
 
-// TestOriginsIdentifyOwnerSets checks that an origin identifies exactly one owner set, and that an
-// epoch's two origins are equal only if its owner sets are.
+// TestOriginsIdentifyOwnerSets checks that an origin (the epoch that introduced a partition's owner
+// set) identifies exactly one owner set. Origin and NextOrigin must be equal exactly when the base
+// and next layouts have the same owners.
 func TestOriginsIdentifyOwnerSets(t *testing.T) {
 	r := rand.New(rand.NewPCG(42, 1))
 	for range 40 {

@@ -115,8 +115,8 @@ func (o *operator) run(epochs int) history {
 	return h
 }
 
-// oracleCells is the number of token ranges (cells) that the oracle tracks. No history has more
-// partitions.
+// oracleCells is the number of equal token ranges (cells) that the oracle tracks. It is at least
+// the partition count of every generated layout, so a cell never spans two partitions.
 const oracleCells = 32
 
 func cellToken(c int) Token { return Token(c) << (64 - 5) }

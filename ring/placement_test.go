@@ -17,8 +17,9 @@ func randomDCReplicas(r *rand.Rand) Centers {
 	return centers
 }
 
-// oraclePlacement returns the first nodes of each datacenter in the full preference list, up to a
-// multiple of the requested count. It ignores datacenters if none of the requested ones has a node.
+// oraclePlacement is a reference implementation of per-datacenter placement. It takes the first
+// times*centers[dc] nodes of each datacenter from the preference list; times is 1 for owners and 2
+// for eligible coordinators. If no requested datacenter has a node, it ignores datacenters.
 func oraclePlacement(l *Layout, p int, centers Centers, times int) (list []NodeID) {
 	zones, held := zonesOf(l), make(Centers)
 	for _, id := range l.Preference(p) {

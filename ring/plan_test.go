@@ -81,8 +81,9 @@ func checkBalance(t *testing.T, in PlanInput, l *Layout, n int) {
 	}
 }
 
-// TestPlanMeetsQuotas checks that the quotas are met wherever König's theorem applies, even when
-// the ring changes and owner lists grow.
+// TestPlanMeetsQuotas checks that each node owns its target number of partitions (its quota), even
+// when members change and owner lists grow. König's theorem guarantees an exact solution if there
+// is one zone or at least N zones. Otherwise, misses must be rare.
 func TestPlanMeetsQuotas(t *testing.T) {
 	r := rand.New(rand.NewPCG(13, 13))
 	misses := 0
@@ -288,8 +289,8 @@ func TestPlanMovesLittle(t *testing.T) {
 	}
 }
 
-// TestPlanChangesMoveLittle changes rings with uneven zones, where the lower bound on data movement
-// is not always achievable.
+// TestPlanChangesMoveLittle checks that membership and weight changes move at most 20% more
+// replicas than the lower bound, which is not always achievable with uneven zones.
 func TestPlanChangesMoveLittle(t *testing.T) {
 	long.Test(t)
 	members := testMembers(rand.New(rand.NewPCG(15, 15)), 51, 3)
@@ -406,8 +407,8 @@ func TestPlanSequentialJoins(t *testing.T) {
 	}
 }
 
-// TestPlanSequentialJoinsInAnyZones checks that joins in other topologies cause little extra
-// movement, although some must move more than one extra partition.
+// TestPlanSequentialJoinsInAnyZones checks that joins move few replicas between existing nodes in
+// rings with four to seven zones, where some such moves are unavoidable.
 func TestPlanSequentialJoinsInAnyZones(t *testing.T) {
 	long.Test(t)
 	t.Parallel()
@@ -436,7 +437,8 @@ func TestPlanSequentialJoinsInAnyZones(t *testing.T) {
 	}
 }
 
-// TestPlanJoinWithUnavoidableMoves is the example in docs/internals/topology.md.
+// TestPlanJoinWithUnavoidableMoves checks a join that must also move replicas between existing
+// nodes. It is the example in docs/internals/topology.md.
 func TestPlanJoinWithUnavoidableMoves(t *testing.T) {
 	long.Test(t)
 	members := testMembers(rand.New(rand.NewPCG(17, 17)), 12, 1)
@@ -451,9 +453,9 @@ func TestPlanJoinWithUnavoidableMoves(t *testing.T) {
 	})
 }
 
-// TestPlanSpreadsNewOwners checks that a partition keeps a quorum of its owners while other
-// partitions have no new owner. This keeps requests fast and preserves redundancy during the
-// rebalance.
+// TestPlanSpreadsNewOwners checks that new owners are spread across partitions, so that few
+// partitions get two while others get none. A partition that keeps a quorum of its old owners stays
+// fast and redundant during the rebalance.
 func TestPlanSpreadsNewOwners(t *testing.T) {
 	r := rand.New(rand.NewPCG(11, 11))
 	for _, c := range []struct{ nodes, more, zones, partitions int }{
@@ -539,8 +541,8 @@ func TestPlanAtTheBounds(t *testing.T) {
 	}
 }
 
-// TestPlanTerminatesWithManyPartitions is a regression test: with a few nodes in uneven zones and
-// many partitions, the planner swapped replicas endlessly.
+// TestPlanTerminatesWithManyPartitions checks that the planner does not swap replicas endlessly
+// when there are many partitions and a few nodes in uneven zones.
 func TestPlanTerminatesWithManyPartitions(t *testing.T) {
 	members := testMembers(rand.New(rand.NewPCG(12, 12)), 7, 3)
 	in := PlanInput{Members: members[:6], Partitions: 4096, Replicas: 6}
@@ -552,8 +554,8 @@ func TestPlanTerminatesWithManyPartitions(t *testing.T) {
 	}
 }
 
-// TestPlanTerminatesAfterZoneChanges checks that planning does not search for minutes when rows
-// violate the zone constraints and have no cell for a new node.
+// TestPlanTerminatesAfterZoneChanges adds nodes in a new zone, so that the existing owner lists
+// violate the zone constraints but have no free slot. Planning must not take minutes.
 func TestPlanTerminatesAfterZoneChanges(t *testing.T) {
 	long.Test(t)
 	r := rand.New(rand.NewPCG(15, 15))

@@ -27,8 +27,9 @@ func TestRebalancesLoseNoWrites(t *testing.T) {
 	}
 }
 
-// TestEveryRebalanceRuleIsNeeded checks that disabling any rebalance rule violates an invariant. Two of
-// the rules protect the replicas beyond the quorum, not the quorum itself.
+// TestEveryRebalanceRuleIsNeeded checks that disabling any rebalance rule violates an invariant.
+// Without either of the last two rules, a write still stays on a quorum but can miss another owner,
+// so those cases need checkDrops.
 func TestEveryRebalanceRuleIsNeeded(t *testing.T) {
 	long.Test(t)
 	for name, c := range map[string]struct {

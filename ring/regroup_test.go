@@ -2,10 +2,10 @@ package ring
 
 import "testing"
 
-// Moving a node between datacenters changes their majorities. Suppose that two datacenters have
-// three owners each, and that a and c have a write. If c and f swap datacenters, b and f form a
-// majority of a's datacenter without the write. The partition must therefore move even though its
-// owners are the same. Renaming a datacenter to an unused name moves nothing.
+// Moving an owner to another datacenter changes the local quorums, so the partition must be
+// streamed even though it has the same owners. Suppose that a write is on nodes a and c of
+// datacenter {a, b, c}. If c swaps datacenters with f, then {b, f} is a local quorum that lacks the
+// write. Renaming a datacenter to an unused name needs no streaming.
 func TestOwnersThatChangeDatacenterMove(t *testing.T) {
 	layout := func(version uint64, zones [6]string) *Layout {
 		var members []Member

@@ -59,8 +59,9 @@ func (o bucketOracle) origin(i, cell, side int) uint64 {
 	return uint64(i)
 }
 
-// TestReplicationGroupsAgainstOracle compares the groups of resized buckets with an oracle that
-// keeps the full history, across all kinds of rebalance. The shared groups must be unaffected.
+// TestReplicationGroupsAgainstOracle checks buckets whose N has changed, each of which gets a
+// dedicated replication group. It compares those groups with an oracle that keeps every epoch,
+// across all kinds of rebalance. The groups shared by the other buckets must be unaffected.
 func TestReplicationGroupsAgainstOracle(t *testing.T) {
 	r := rand.New(rand.NewPCG(85, 1))
 	resized, aborted := 0, 0
@@ -250,8 +251,9 @@ func TestResizeRejectsInvalid(t *testing.T) {
 	}
 }
 
-// TestResizeMovesEverything checks that a resize gives every partition of the bucket a new origin.
-// Earlier requests for the bucket become stale, as do range streams for its former group.
+// TestResizeMovesEverything checks that changing a bucket's N marks all its partitions as moving,
+// even if their owners stay the same. Requests for the bucket from earlier epochs become stale, as
+// do range streams for its former replication group.
 func TestResizeMovesEverything(t *testing.T) {
 	r := rand.New(rand.NewPCG(88, 1))
 	l := mustPlan(t, PlanInput{Members: testMembers(r, 3, 1), Partitions: 4, Replicas: 3})

@@ -9,8 +9,8 @@ import (
 	"testing"
 )
 
-// TestTransitionsAgainstOracle compares the tables that each epoch derives from its predecessor with
-// an oracle that keeps the full history.
+// TestTransitionsAgainstOracle checks Changed, Origin and NextOrigin, which each epoch computes
+// incrementally from its predecessor, against an oracle that keeps every epoch.
 func TestTransitionsAgainstOracle(t *testing.T) {
 	r := rand.New(rand.NewPCG(71, 1))
 	split, aborted := 0, 0

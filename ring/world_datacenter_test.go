@@ -51,8 +51,9 @@ func containsQuorum(set, owners uint, level, by int) bool {
 	return true
 }
 
-// isOnQuorum reports whether a write is on enough owners after a rebalance. If the coordinator's
-// datacenter has no owners left, the write must be on a quorum of the others.
+// isOnQuorum reports whether the nodes in copies, which store a write, form a quorum of owners. If
+// a rebalance left no owners in the coordinator's datacenter, a local quorum is required in the
+// other datacenter.
 func (w *world) isOnQuorum(copies, owners uint, level, by int) bool {
 	if IsLocal(level) && owners&worldDatacenters[w.datacenterIndex(by)] == 0 {
 		by = worldNodes - 1 - by

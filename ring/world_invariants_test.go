@@ -6,8 +6,9 @@ import (
 	"slices"
 )
 
-// completionID returns the ID under which a node records that it has finished streaming. This is the origin
-// or, if reuseName is set, an ID of the owner set.
+// completionID returns the ID under which a node records that it has finished streaming. Normally
+// this is the origin epoch. With reuseName, it identifies the owner set instead, so a retried
+// rebalance wrongly inherits the progress of an aborted one.
 func (w *world) completionID(e *Epoch, p int, origin uint64) uint64 {
 	if !w.disabled.reuseName {
 		return origin
@@ -23,7 +24,8 @@ func (w *world) completionID(e *Epoch, p int, origin uint64) uint64 {
 	return uint64(slices.Index(w.ownerSetsByID, set))
 }
 
-// facts returns the current progress of all nodes, overstated where a commit rule is disabled.
+// facts returns each node's epoch and streaming progress, as input to MayCommit and MayDrop. To
+// disable a commit rule, it reports that rule's condition as already met.
 func (w *world) facts(e *Epoch) Facts {
 	complete := func(id NodeID, p int, origin uint64) bool {
 		for k := range worldRegisters {
@@ -47,8 +49,8 @@ func (w *world) facts(e *Epoch) Facts {
 	}
 }
 
-// drop deletes register k from node i if that is allowed. By then, all owners must have every
-// dropped write that was acknowledged before their origin epoch.
+// drop deletes register k from node i if MayDrop allows it. It records a violation if an owner
+// lacks a dropped write that was acknowledged before the current owner set was introduced.
 func (w *world) drop(i, k int) {
 	e := w.log[w.nodes[i].epoch]
 	p := e.PartitionOf(registerToken(k))

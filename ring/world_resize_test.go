@@ -168,9 +168,9 @@ func TestEveryResizeRuleIsNeeded(t *testing.T) {
 }
 
 // TestStreamAfterBucketLeftGroup covers a case that random simulations rarely reach. Node 3
-// replaces node 2 and streams last, unaware that a resize of the bucket has begun, which is later
-// aborted. If the sources replied without the bucket's items, node 2 would drop a replica that node
-// 3 lacks.
+// replaces node 2. Before node 3 streams, a resize (later aborted) moves the bucket to another
+// replication group. The sources must reject node 3's stale request: if they replied without the
+// bucket's items, node 2 would drop a replica that node 3 lacks.
 func TestStreamAfterBucketLeftGroup(t *testing.T) {
 	for _, off := range []bool{false, true} {
 		w := newWorld(1, Quorums{3, Majority, Majority}, disabledRules{staleStreams: off}, 5)

@@ -15,19 +15,19 @@ const (
 
 // disabledRules selects the protocol rules that a simulation disables.
 type disabledRules struct {
-	fence, changed, streamFence       bool // epoch check: skip it; compare owner sets; skip it for streams
+	fence, changed, streamFence       bool // skip or weaken the replicas' epoch check
 	readOld, readNew                  bool // in a joint epoch only one layout's quorum is read
 	oneSource, retainedOwnersSkip     bool
 	writeQuorumSources                bool // use only enough sources to intersect every write quorum
 	commitUnfenced, commitIncomplete  bool
 	dropEarly, keepSources, reuseName bool
 	globalMajority                    bool // use global majorities in place of per-datacenter quorums
-	staleGroup, staleStreams, oldSize bool // see world_resize_test.go
+	staleGroup, staleStreams, oldSize bool // these apply when a bucket's N changes
 }
 
-// world simulates a small cluster that rebalances using this package while clients read and write.
-// Each register stores the set of writes that it has received, which is as demanding as any real
-// value: a write is lost as soon as some quorum misses it.
+// world simulates a small cluster that rebalances while clients read and write a few keys
+// (registers). A register's value is the set of all writes that it has received, so later writes
+// cannot hide a lost one: a write counts as lost as soon as some quorum misses it.
 type world struct {
 	r                *rand.Rand
 	q                Quorums

@@ -42,8 +42,9 @@ func (s *testStore) putLWW(t testing.TB, k Key, w causal.Write, hints ...NodeID)
 	return MergeRequest{Key: k, Policy: causal.LastWriteWins, State: r.State}
 }
 
-// The writer picks a random coordinator for each write. Replication takes up to 400 ms, and repair
-// redelivers states of any age.
+// A single sequential writer must not be reported as a last-write-wins conflict. It picks a random
+// coordinator for each write, replication takes up to 400 ms, and repair redelivers states of any
+// age.
 func TestSingleWriterCausesNoConflicts(t *testing.T) {
 	type delivery struct {
 		dueMs int64
@@ -82,7 +83,8 @@ func TestConflictDetection(t *testing.T) {
 	r := openLWWReplicas(t)
 	for i, c := range []struct {
 		name string
-		// gap is the time between the loser and the winner, and delay the time until they are merged.
+		// gap is the time from the losing write to the winning write. delay is the time from the
+		// winning write until the two are merged.
 		gap, delay time.Duration
 		overwrites int // further writes on the winner's coordinator
 		change     func(loser, winner *causal.Write)
@@ -195,8 +197,9 @@ func BenchmarkConflictCheck(b *testing.B) {
 	})
 }
 
-// A client's first attempt can be held up by a network partition and applied on the other side after
-// it heals, where it overwrites a write that the acknowledged attempt had not seen.
+// A network partition delays a client's first attempt at a write, and its retry succeeds on another
+// node. When the first attempt finally arrives, it overwrites a newer write. That must be reported
+// as a conflict.
 func TestDelayedAttemptIsAConflict(t *testing.T) {
 	r := openLWWReplicas(t)
 	for i, bothDelayed := range []bool{false, true} {

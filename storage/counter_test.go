@@ -10,8 +10,9 @@ import (
 	"github.com/starling-db/starling/causal"
 )
 
-// TestCounterFollowsWatermarks verifies that a counter is folded and purged only below the GC
-// threshold, and is not written while its replica is rebuilding.
+// TestCounterFollowsWatermarks checks that a counter's per-writer tallies are compacted, and a
+// deleted counter is purged, only below the GC threshold. A rebuilding replica must reject counter
+// writes.
 func TestCounterFollowsWatermarks(t *testing.T) {
 	s, k := open(t, vfs.NewMem()), key("a", "visits")
 	write := func(isDelete bool) (writers int, err error) {
@@ -35,7 +36,7 @@ func TestCounterFollowsWatermarks(t *testing.T) {
 		t.Errorf("a rebuilding replica returned %v", err)
 	}
 	s.setWatermarks(t, k, threshold, threshold, false)
-	wantWriters(true, 2) // the first writer is folded
+	wantWriters(true, 2) // the first writer's tally is compacted
 
 	counters := func(uint64) (int, causal.Policy) { return 3, causal.Counter }
 	for wantRemoved, threshold := range []causal.HLC{threshold, s.advanceClock(t, time.Hour)} {

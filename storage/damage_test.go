@@ -38,8 +38,8 @@ func (s *testStore) wantQuarantined(t testing.TB, want ...Key) {
 	}
 }
 
-// wantExcludedFromQuorum checks that operations on k return a *CorruptRecordError, so that the item is reported
-// as neither present nor absent.
+// wantCorruptRecordErrors checks that operations on k return a *CorruptRecordError, so that the
+// item is reported as neither present nor absent.
 func (s *testStore) wantCorruptRecordErrors(t testing.TB, k Key) {
 	t.Helper()
 	ctx := context.Background()
@@ -58,8 +58,8 @@ func (s *testStore) wantCorruptRecordErrors(t testing.TB, k Key) {
 	}
 }
 
-// wantCleanRecount checks that a recount finds no incorrect leaves, no new corruption, and the given
-// number of quarantined items.
+// wantCleanRecount recomputes the Merkle leaves from the items. It checks that no leaf needs
+// correction, no new corruption is found, and the given number of items are quarantined.
 func (s *testStore) wantCleanRecount(t testing.TB, damaged int) {
 	t.Helper()
 	found, err := s.MerkleTrees().Recount(context.Background(), LeafRange{All: true}, noDelay)
@@ -78,7 +78,7 @@ func openWithQuarantinedItem(t *testing.T, fs vfs.FS) (*testStore, Key, []byte) 
 	s.put(t, sameLeaf("p", 1), s.write("sound"))
 	s.put(t, key("elsewhere", ""), s.write("sound"))
 	must(t, s.FaultInjector().InjectCorruption(context.Background(), k))
-	must(t, s.engine.db.Flush()) // into a blob file
+	must(t, s.engine.db.Flush()) // move the corrupt value into a blob file
 	bad, err := s.engine.read(AppendKey(nil, k))
 	must(t, err)
 	if _, err := s.Get(context.Background(), k); err == nil {
@@ -91,8 +91,8 @@ func openWithQuarantinedItem(t *testing.T, fs vfs.FS) (*testStore, Key, []byte) 
 	return s, k, bad
 }
 
-// A quarantined record accepts merges, but is excluded from quorums and from its leaf until it is
-// repaired. This holds after a power loss at every step.
+// Until it is repaired, a quarantined record accepts merges but fails reads and puts, and is left
+// out of the Merkle tree. The test checks this again after a power loss at every step.
 func TestDamagedRecord(t *testing.T) {
 	fs := vfs.NewCrashableMem()
 	s, k, bad := openWithQuarantinedItem(t, fs)

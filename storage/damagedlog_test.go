@@ -37,8 +37,8 @@ func cloneWithUnsynced(fs *vfs.MemFS) *vfs.MemFS {
 	return fs.CrashClone(vfs.CrashCloneCfg{UnsyncedDataPercent: 100, RNG: rand.New(rand.NewPCG(1, 2))})
 }
 
-// blockFlushes wraps mem to block the creation of SSTables and blob files until letGo is called, so
-// that all writes stay in the WAL.
+// blockFlushes wraps mem to block the creation of SSTables and blob files until the returned
+// function is called, so that all writes stay in the WAL.
 func blockFlushes(mem *vfs.MemFS) (fs vfs.FS, letGo func()) {
 	gate := make(chan struct{})
 	return errorfs.Wrap(mem, errorfs.InjectorFunc(func(op errorfs.Op) error {
@@ -177,8 +177,9 @@ func TestTornWriteAfterSyncedOffset(t *testing.T) {
 	}
 }
 
-// After a power loss, the sync log may be outdated or missing. It remains valid, and detects
-// corruption up to the recorded offsets.
+// The sync log records how far each WAL and MANIFEST file has been synced. A power loss may leave
+// it outdated or missing. Open must still succeed, and still detect corruption before the recorded
+// offsets.
 func TestSyncLogAfterPowerLoss(t *testing.T) {
 	mem := vfs.NewCrashableMem()
 	s := open(t, mem, func(o *Options) { o.MemTableBytes = 16 << 20 })

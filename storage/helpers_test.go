@@ -92,7 +92,7 @@ func mustClose(t testing.TB, s *testStore) {
 	}
 }
 
-// key returns an item's key; its token is a hash of the partition, as the ring's would be.
+// key returns an item key in bucket 7, the default test bucket. Its token is a hash of partition.
 func key(partition, sort string) Key { return bucketKey(7, partition, sort) }
 
 func bucketKey(bucket uint64, partition, sort string) Key {
@@ -161,7 +161,7 @@ func (s *testStore) remoteState(t testing.TB, value string) causal.State {
 	return state
 }
 
-// values returns the values of a state in the order of their dots, joined.
+// values returns the values of a state's versions in dot order, separated by commas.
 func values(s causal.State) string {
 	var parts [][]byte
 	for _, v := range s.Versions {

@@ -118,7 +118,7 @@ func TestHintsOldestFirstInPages(t *testing.T) {
 	s := open(t, vfs.NewMem())
 	const n = 25
 	for i := range n {
-		// Keys descend while time ascends.
+		// Write the keys in descending order, so that key order differs from creation order.
 		s.put(t, key("p", fmt.Sprintf("%03d", n-i)), s.write("v"), node(1))
 	}
 	s.put(t, key("p", "other"), s.write("v"), node(2))

@@ -60,7 +60,8 @@ func TestEvictedRequestID(t *testing.T) {
 	s.overwrite(t, k, "again")
 	wantEvicted(s, applied, "after a restart and a write")
 
-	// A replica that has missed the writes learns the horizon from the context of a quorum read.
+	// A replica that missed the writes learns from the causal context of a quorum read that request
+	// IDs this old have been evicted.
 	applied.Context = s.get(t, k).BoundedContext()
 	stale := open(t, vfs.NewMem())
 	stale.time.ms.Store(now)
@@ -91,8 +92,9 @@ func TestRequestLogIsBounded(t *testing.T) {
 	}
 }
 
-// Each crash adds an actor to an item until the item gets a durable actor, whose versions survive
-// every crash.
+// Each crash adds a new actor to an item's version vector. Once the vector is long enough, the item
+// gets a durable actor, which is reused after crashes. That actor's versions must therefore survive
+// a crash even if the put did not ask for a sync.
 func TestDurableActor(t *testing.T) {
 	fs, k := vfs.NewCrashableMem(), key("hot", "")
 	s := open(t, fs)

@@ -31,8 +31,8 @@ func (s *testStore) buildIndexStep(t testing.TB) (done bool) {
 	return progress == 1
 }
 
-// checkIndex compares stringIndex with entries recomputed from the records. Every value must have a
-// term, so that the check cannot pass vacuously.
+// checkIndex compares stringIndex with entries recomputed from the records. Every value must be
+// indexable, so that the check cannot pass vacuously.
 func (s *testStore) checkIndex(t testing.TB) {
 	t.Helper()
 	var got, want [][]byte
@@ -60,14 +60,16 @@ func (s *testStore) checkIndex(t testing.TB) {
 	}
 }
 
-// withAndWithoutIndex runs test twice. It must call setUp on its new store, and check after each crash.
+// withAndWithoutIndex runs test with and without a secondary index. test must call setUp on its new
+// store, and call check after each crash.
 func withAndWithoutIndex(t *testing.T, test func(t *testing.T, setUp, check func(*testStore, testing.TB))) {
 	skip := func(*testStore, testing.TB) {}
 	t.Run("no index", func(t *testing.T) { test(t, skip, skip) })
 	t.Run("index", func(t *testing.T) { test(t, (*testStore).addIndex, (*testStore).checkIndex) })
 }
 
-// This test crashes before every disk write of a bulk merge, a build and interleaved overwrites.
+// An index build must resume after a crash and produce a correct index. The test crashes before
+// every disk write of a bulk merge, of the build and of overwrites made during the build.
 func TestCrashDuringIndexBuild(t *testing.T) {
 	r := &crashRecorder{mem: vfs.NewCrashableMem()}
 	s := open(t, errorfs.Wrap(r.mem, r))
@@ -83,7 +85,7 @@ func TestCrashDuringIndexBuild(t *testing.T) {
 	}
 	for step, done := 0, false; !done; step++ {
 		done = s.buildIndexStep(t)
-		for _, m := range []MergeRequest{merges[0], merges[len(merges)-1]} { // before and after the position
+		for _, m := range []MergeRequest{merges[0], merges[len(merges)-1]} { // on both sides of the build cursor
 			s.overwrite(t, m.Key, fmt.Sprintf(`"new %d"`, step))
 		}
 	}

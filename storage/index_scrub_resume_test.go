@@ -29,7 +29,9 @@ func TestIndexScrubResumesAfterRestart(t *testing.T) {
 			must(t, s.engine.db.Delete(ix.entryKeysFor(AppendKey(nil, k), s.get(t, k))[0], nil))
 		}
 	}
-	// The first pass adds all entries, and the second verifies them. No process lasts for two full steps.
+	// The first pass restores the deleted index entries, and the second finds nothing to repair.
+	// The store always restarts before the scrub completes two steps, so the scrub can finish only
+	// by resuming.
 	for pass, callsPerProcess := range []int{1, indexStepItems} {
 		errStopped, repaired := errors.New("stopped"), 0
 		for restarts := 0; restarts == 0 || s.Indexes().HasUnfinishedScrub(); restarts++ {

@@ -41,7 +41,7 @@ func TestIndexEqualsRecordsAfterCrashAndScrub(t *testing.T) {
 			_, _, err = s.Indexes().BuildStep(t.Context(), id)
 			must(t, err)
 		}
-		// Every other record is large enough for a summary.
+		// Pad every other value so that its record also gets a summary (a copy without the value).
 		s.overwrite(t, key(fmt.Sprint(i%200), ""), fmt.Sprintf("[%d]%s", i, strings.Repeat(" ", i%2*5000)))
 	}
 	if _, _, err := s.Indexes().Entries(t.Context(), id, index.Range{}, 1); err != ErrIndexNotBuilt {

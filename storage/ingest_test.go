@@ -224,8 +224,9 @@ func TestIngestSyncsExistingItems(t *testing.T) {
 	})
 }
 
-// This test simulates a power loss before every disk operation. A bulk merge is atomic, and
-// survives if it was acknowledged or if a later mark survives. Leaves are correct after a recount.
+// This test simulates a power loss before every disk write of a bulk merge. The merge must be
+// atomic, and must survive if it was acknowledged or if a transfer record written after it
+// survives. The Merkle leaves must be correct after a recount.
 func TestCrashDuringIngest(t *testing.T) {
 	for _, percent := range []int{0, 50} {
 		mem := vfs.NewCrashableMem()

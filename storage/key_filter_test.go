@@ -24,7 +24,8 @@ func (s *testStore) isKeyScanComplete() bool {
 	return f != nil && bytes.Equal(*f.scannedTo.Load(), itemsEnd)
 }
 
-// keysPerScanStep is the number of stored keys that the smallest batch adds to the filter.
+// keysPerScanStep is the number of existing keys that the store scans into the key filter for each
+// batch of minItemsForIterator writes, the smallest batch that uses the filter.
 const keysPerScanStep = minItemsForIterator * keyFilterScanPerItem
 
 func TestKeyFilterScansExistingKeys(t *testing.T) {

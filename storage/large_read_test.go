@@ -12,7 +12,8 @@ import (
 
 const largeValueBytes = 4 << 20
 
-// openWithLargeItem returns a store with a load budget, and the key of a large item in a blob file.
+// openWithLargeItem returns a store with a 2 MiB memory budget for large reads, and the key of a
+// larger item in a blob file.
 func openWithLargeItem(t *testing.T) (*testStore, Key) {
 	s := open(t, vfs.NewMem(), func(o *Options) { o.RecordLoadBytes, o.CacheBytes = 2<<20, 1<<20 })
 	k := key("large", "")

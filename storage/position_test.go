@@ -9,8 +9,9 @@ import (
 	"github.com/cockroachdb/pebble/v2/vfs"
 )
 
-// However a process exits, the next one opens the directory at or after the acknowledged position.
-// An earlier copy of the directory, however recent, opens before that position.
+// The log position detects disk rollbacks. After a crash or a clean shutdown, the store reopens at
+// or after the last acknowledged position. A copy of the directory that lacks even one acknowledged
+// write opens before that position.
 func TestPositionDetectsRollback(t *testing.T) {
 	rng := rand.New(rand.NewPCG(1, 2))
 	fs := vfs.NewCrashableMem()

@@ -31,7 +31,9 @@ func (s *testStore) coordinate(t *testing.T, k Key, policy causal.Policy, value 
 	}
 }
 
-// The replica's old record is corrupt, so a merge fails if it reads the record.
+// A replica can skip reading the record that a merge overwrites if the coordinator's Predecessor
+// shows that both nodes had the same Merkle leaf. To detect a read, the test corrupts the replica's
+// old record.
 func TestPredecessorReplacesRead(t *testing.T) {
 	k := sameLeaf("p", 0)
 	for _, c := range []struct {
@@ -81,8 +83,9 @@ func TestPredecessorReplacesRead(t *testing.T) {
 	}
 }
 
-// Two coordinators write to items of one leaf. Their messages are delayed, repeated and batched. A
-// replica that uses the predecessors must stay equal to one that does not receive them.
+// MergeRequest.Predecessor is only an optimization: a replica that uses it must match one that does
+// not receive it. Two coordinators write to items of one Merkle leaf, and their messages are
+// delayed, repeated and batched.
 func TestPredecessorsDoNotChangeResults(t *testing.T) {
 	rng := rand.New(rand.NewPCG(1, 2))
 	coordinators := []*testStore{openRecounted(t), openRecounted(t)}

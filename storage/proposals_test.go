@@ -9,8 +9,8 @@ import (
 	"github.com/starling-db/starling/causal"
 )
 
-// A log segment marks an item's last chosen proposal, keeps it alongside a later undecided one, and
-// omits a proposal that no owner stored.
+// A backup log segment stores an item's last chosen Paxos proposal, followed by a commit record. It
+// also stores a later undecided proposal, but omits one that no owner stored.
 func TestSegmentRecordsProposalOutcomes(t *testing.T) {
 	s := openLinearizable(t, vfs.NewMem())
 	must(t, s.SegmentLog().Start(t.Context(), s.clock.Latest()))

@@ -8,8 +8,8 @@ import (
 	"github.com/starling-db/starling/causal"
 )
 
-// A purge pass that scans a leaf after a write is staged but before it is applied misses the item,
-// so the leaf must remain scheduled.
+// A tombstone GC pass can scan a Merkle leaf after a tombstone is added to a batch but before the
+// batch is applied. The pass misses that tombstone, so the leaf must stay scheduled for GC.
 func TestWriteDuringPurge(t *testing.T) {
 	s := open(t, vfs.NewMem())
 	k := key("a", "")

@@ -244,7 +244,8 @@ func TestPutBatchBoundsLoadedBytes(t *testing.T) {
 	}
 }
 
-// PutBatch returns before the fsync, so it must not create a version with a durable actor.
+// A durable actor is reused after a crash, so its versions must be synced before they are returned.
+// PutBatch returns before the fsync, and must therefore skip items that use one.
 func TestPutBatchSkipsDurableActors(t *testing.T) {
 	s := open(t, vfs.NewMem())
 	s.actors.AllowDurableActors()

@@ -10,8 +10,8 @@ import (
 	"github.com/starling-db/starling/causal"
 )
 
-// Splitting partitions or undoing a split preserves or weakens each token's watermarks. The change
-// is atomic: a crash leaves either the old or the new partition count.
+// After a partition split, each part inherits the partition's watermarks. Undoing a split combines
+// the parts' watermarks conservatively. The new partition count survives a restart.
 func TestRepartitionWatermarks(t *testing.T) {
 	claim := func(p, floor, purge int) Watermarks {
 		return Watermarks{Group: 3, Partition: p, LowWatermark: causal.HLC(floor), GCThreshold: causal.HLC(purge)}

@@ -310,7 +310,8 @@ func BenchmarkPutWithSegmentLog(b *testing.B) {
 	}
 }
 
-// An old write that arrives just after a restart must not end the first segment within the downtime.
+// The first segment after a restart must cover the whole downtime, even if the first write to
+// arrive has a timestamp from within the downtime.
 func TestFirstSegmentSpansDowntime(t *testing.T) {
 	s := open(t, vfs.NewMem())
 	s.overwrite(t, key("a", ""), "1")

@@ -140,8 +140,8 @@ func TestCriticalDiskSpace(t *testing.T) {
 	must(t, s.DropBucket(ctx, 7))
 }
 
-// A writer cannot consume the reserve between two polls. If the count of written bytes suggests
-// that it has, the store polls again before rejecting writes.
+// A fast writer must not use up the disk reserve between two polls of the free space. The store
+// counts the bytes written, and polls early if they might have reached the reserve.
 func TestWriterCannotOutrunSpacePoll(t *testing.T) {
 	mem := vfs.NewMem()
 	s := openWithDiskReserve(t, mem)
@@ -329,8 +329,8 @@ func TestOpenOnFullDisk(t *testing.T) {
 	must(t, s.tryPut(key("b", ""), "x"))
 }
 
-// A start that cannot flush the recovered log must report the full disk. Reporting missing blob files
-// would tell the operator to wipe an intact directory.
+// If the disk is too full to flush the replayed WAL, Open must report ENOSPC. Reporting missing
+// blob files instead would lead the operator to wipe an intact directory.
 func TestFailedRecoveryFlushIsNotDataLoss(t *testing.T) {
 	mem := vfs.NewCrashableMem()
 	s := open(t, mem)

@@ -81,8 +81,8 @@ func TestSaturatingSub(t *testing.T) {
 	}
 }
 
-// A rewrite starts only above the critical threshold, which must leave space for the largest
-// possible output: a last-level file plus one value.
+// Blob file rewrites start only while free space is above the critical threshold. The threshold
+// must therefore fit a rewrite's largest output: a last-level file plus one value.
 func TestCriticalThresholdFitsRewrite(t *testing.T) {
 	const memTable, largest = 32 << 20, 16 << 20
 	po := pebbleOptions(Options{MemTableBytes: memTable}, newFailStopFS(nil, nil, nil, nil, &valueSeparation{}),

@@ -47,7 +47,8 @@ func (s *testStore) wantDigest(t testing.TB, k Key, want causal.State) {
 	}
 }
 
-// The old value is corrupt, so any operation that reads it fails.
+// Digest reads and overwrites of a large item use its summary (a copy of the record without the
+// values) instead of reading the old value. To detect such a read, the test corrupts the value.
 func TestSummaryReplacesReadOfOldValue(t *testing.T) {
 	k := key("a", "")
 	replacing := func(s *testStore, old causal.State) causal.Write {
@@ -188,7 +189,8 @@ func TestSummariesSurviveRestarts(t *testing.T) {
 	s.wantSummaries(t, 0)
 }
 
-// An older release overwrites an item without updating its summary.
+// An older release overwrites items without updating their summaries, so the next Open must delete
+// all summaries.
 func TestSummariesAreDeletedAfterADowngrade(t *testing.T) {
 	fs, k := vfs.NewMem(), key("a", "")
 	s := open(t, fs)
@@ -206,7 +208,8 @@ func TestSummariesAreDeletedAfterADowngrade(t *testing.T) {
 	s.wantDigest(t, k, newer.state)
 }
 
-// A release with a higher limit would leave the summaries of the records below it unchanged.
+// Open deletes all summaries if minSummarizedBytes has changed. With a higher threshold, the
+// summaries of records below it would no longer be updated.
 func TestSummariesAreDeletedIfTheLimitChanges(t *testing.T) {
 	fs := vfs.NewMem()
 	s := open(t, fs)

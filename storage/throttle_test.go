@@ -59,7 +59,8 @@ func TestNextDelayPerKiB(t *testing.T) {
 	}
 }
 
-// putDelay returns the simulated time that a Put of sizeBytes takes, one sample interval from now.
+// putDelay waits for one throttle sample interval, and then returns the simulated duration of a Put
+// of sizeBytes.
 func (s *testStore) putDelay(ctx context.Context, t *testing.T, sizeBytes int) time.Duration {
 	t.Helper()
 	time.Sleep(throttleSampleInterval)

@@ -10,7 +10,8 @@ import (
 	"github.com/starling-db/starling/causal"
 )
 
-// putWithTTLUpdate runs a touch, or a put that keeps the TTL, durably.
+// putWithTTLUpdate runs a touch (a TTL-only update) or a put that keeps the TTL, and waits until it
+// is durable.
 func (s *testStore) putWithTTLUpdate(t *testing.T, k Key, ttl time.Duration, r causal.TTLUpdate) (PutResult, error) {
 	w := s.write("kept")
 	w.TTL = ttl
@@ -21,8 +22,9 @@ func (s *testStore) putWithTTLUpdate(t *testing.T, k Key, ttl time.Duration, r c
 	return res, err
 }
 
-// A coordinator that missed the write touches the version that it read from other replicas. The
-// touch survives a crash, and older releases refuse the directory from then on.
+// A coordinator that missed a write can still touch it, using the version read from other replicas.
+// The touch survives a crash, and upgrades the directory format so that older releases refuse to
+// open it.
 func TestTouchIsDurable(t *testing.T) {
 	fs := vfs.NewCrashableMem()
 	s, k := open(t, fs), key("a", "")
@@ -65,7 +67,8 @@ func TestLateTouchIsRejected(t *testing.T) {
 	must(t, touchAt(s.advanceClock(t, time.Second)))
 }
 
-// A stale copy does not bring back a value whose tombstone the other replicas have purged.
+// Touching a stale replica must not resurrect a value whose tombstone the other replicas have
+// purged.
 func TestTouchOfAPurgedValue(t *testing.T) {
 	s, k := open(t, vfs.NewMem()), key("a", "")
 	s.put(t, k, s.write("deleted elsewhere"))
@@ -89,7 +92,8 @@ func TestKeepTTLOfAVersionThatWasOnlyRead(t *testing.T) {
 	}
 }
 
-// An attempt that a paused node runs late does not override the touches that followed its retry.
+// A delayed touch, such as one held up on a paused node, must not override a touch that was issued
+// later.
 func TestStaleTouchDoesNotOverrideLaterOnes(t *testing.T) {
 	s, k := open(t, vfs.NewMem()), key("a", "")
 	touch := causal.TTLUpdate{TouchOnly: true, OnlyDots: []causal.Dot{s.overwrite(t, k, "v").Version.Dot}}

@@ -75,7 +75,7 @@ func (s *testStore) mergeBallot(t testing.TB, k Key, b causal.Ballot, value stri
 	s.merge(t, MergeRequest{Key: k, Policy: causal.Linear, Group: 3, State: proposed(b, value)})
 }
 
-// wantRegister checks the acceptor state of k. late is the expected StoredWithoutVote.
+// wantRegister checks the Paxos acceptor state of k, including its StoredWithoutVote flag.
 func (s *testStore) wantRegister(t testing.TB, k Key, promised, accepted causal.Ballot, late bool, value string) {
 	t.Helper()
 	a := s.queryRegister(t, k)
@@ -105,8 +105,8 @@ func (s *testStore) storedPromises(t testing.TB) (n int) {
 	return n
 }
 
-// Answers survive an immediate power loss. This covers votes, and promises for both absent and
-// existing items.
+// Acceptor state survives an immediate power loss. This covers accepted values, and promises for
+// both absent and existing items.
 func TestVotesSurviveCrash(t *testing.T) {
 	fs := vfs.NewCrashableMem()
 	s := openLinearizable(t, fs)
@@ -196,7 +196,7 @@ func TestPromiseCreatesNoItem(t *testing.T) {
 	if b, err := s.engine.read(AppendKey(nil, k)); b != nil || err != nil {
 		t.Errorf("there is a record: %x, %v", b, err)
 	}
-	// A normal write needs no separate promise record.
+	// Accepting a value implies a promise, so the separate promise record is deleted.
 	if !s.accept(t, k, ballot(5, 1), "x") || !s.accept(t, k, ballot(5, 1).Next(), "y") || s.storedPromises(t) != 0 {
 		t.Error("a promise is stored beside the version that makes it")
 	}
@@ -215,8 +215,8 @@ func TestMergeBelowAPromise(t *testing.T) {
 	asked, overtaken := key("asked", ""), key("overtaken", "")
 	s.prepare(t, asked, ballot(5, 1))
 	s.mergeBallot(t, asked, ballot(4, 1), "x")
-	// A record's implicit promise also outlives the record: (3, 2) lies between (3, 1) and its Next
-	// ballot.
+	// Accepting ballot (3, 1) also promises its Next ballot. That promise must remain when a merge
+	// replaces the record with ballot (3, 2), which lies between the two.
 	s.accept(t, overtaken, ballot(3, 1), "x")
 	s.mergeBallot(t, overtaken, ballot(3, 2), "y")
 	for range 2 {
@@ -299,8 +299,8 @@ func TestClosedTimestampEndsPromises(t *testing.T) {
 	}
 }
 
-// A tombstone is purged only when its ballot is also old. Afterward, the node still rejects the
-// ballots that it promised to reject.
+// A tombstone is purged only when both its timestamp and its ballot are below the GC threshold.
+// Afterward, the node still rejects the ballots that it promised to reject.
 func TestPurgedRecordKeepsItsPromise(t *testing.T) {
 	s := openLinearizable(t, vfs.NewMem())
 	k := key("a", "")
@@ -413,9 +413,9 @@ func TestVotesAreArchived(t *testing.T) {
 	}
 }
 
-// A segment includes this process's proposals even if the local replica lacks them. It also
-// includes versions that were timestamped before the segment but accepted during it, even if it
-// needs a scan.
+// A log segment includes this process's proposals even if the local replica did not store them. It
+// also includes a version that was accepted during the segment but has an earlier timestamp. Both
+// hold even if the segment overflowed and must find its changes by scanning.
 func TestProposalsAreArchived(t *testing.T) {
 	for _, vague := range []bool{false, true} {
 		s := openLinearizable(t, vfs.NewMem())
@@ -480,8 +480,8 @@ func FuzzDecodePromise(f *testing.F) {
 	})
 }
 
-// An older version may replace a later one that another replica has purged. This node has not voted
-// for the older version, and keeps its promise.
+// A merge can replace a version with one that has a lower ballot, if the sender has purged the
+// former. The merged version must not count as a vote, and the node must keep its promise.
 func TestPurgedElsewhere(t *testing.T) {
 	s := openLinearizable(t, vfs.NewMem())
 	k := key("a", "")
@@ -507,8 +507,8 @@ func wantExcludedFromQuorum(t *testing.T, s *testStore, k Key) {
 	}
 }
 
-// A damaged record may have promised any ballot. After its repair, the node rejects every ballot
-// that could have been issued earlier.
+// A corrupt record may have held a promise for any ballot, so the item cannot vote until it is
+// repaired. Afterward, the node rejects every ballot that could have been issued before the repair.
 func TestCorruptItemIsExcludedFromQuorum(t *testing.T) {
 	fs := vfs.NewMem()
 	s := openLinearizable(t, fs)

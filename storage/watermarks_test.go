@@ -142,8 +142,9 @@ func TestClosedTimestampRejectsNewWrites(t *testing.T) {
 	}
 }
 
-// A put gets a timestamp above the closed timestamp, returns the watermarks, and creates its
-// version again if another owner rejected it.
+// A put gets a timestamp above the closed timestamp, and its result includes the watermarks. If
+// another owner rejects that timestamp as too old, a retry with TimestampAbove replaces the version
+// with a newer one.
 func TestPutAboveClosedTimestamp(t *testing.T) {
 	s := open(t, vfs.NewMem())
 	k := key("a", "")

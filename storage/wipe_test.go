@@ -90,7 +90,8 @@ func TestWipeRejectsWrongOrOpenDirectory(t *testing.T) {
 		t.Error("a directory that is not there was emptied")
 	}
 
-	// Simulate a crash during the rename, before anything was deleted.
+	// Simulate a crash while Wipe renames the identity file to the wipe marker: both files exist,
+	// and nothing has been deleted yet.
 	must(t, vfs.LinkOrCopy(fs, "/data/node/"+identityFile, "/data/node/"+wipeMarkerFile))
 	s = open(t, fs)
 	wantValues(t, s.get(t, key("cart", "1")), "book")

@@ -10,8 +10,8 @@ import (
 	"github.com/cockroachdb/pebble/v2/vfs"
 )
 
-// If a future Pebble version hides its file descriptors, nodes silently get slower. Only this test
-// detects that.
+// Real files must be wrapped in yieldingFile, which needs their file descriptors. If a future
+// Pebble version hides those, nodes silently get slower, and only this test fails.
 func TestRealFilesYield(t *testing.T) {
 	fs, first, second := yielding(vfs.Default), filepath.Join(t.TempDir(), "1.log"), filepath.Join(t.TempDir(), "2.log")
 	opened := func(f vfs.File, err error) vfs.File {

@@ -6,7 +6,8 @@ import (
 	"time"
 )
 
-// Nodes of different releases merge their histograms bucket by bucket.
+// The latency bucket bounds are part of the peer protocol and must not change, because nodes that
+// run different releases add up their histograms by bucket index.
 func TestLatencyBoundsMatchPeerProtocol(t *testing.T) {
 	want := []float64{.0002, .0005, .001, .002, .005, .01, .02, .05, .1, .2, .5, 1, 2, 5, 10, 30}
 	if !slices.Equal(latencyBucketBounds, want) || len(LatencyHistogram{}) != len(want)+1 {

@@ -29,7 +29,8 @@ type Cluster interface {
 	Pause(i int) error
 	// Resume continues a paused node. It has no effect on other nodes.
 	Resume(i int) error
-	// SetLinks replaces the set of cut links. It also applies to nodes that start later.
+	// SetLinks replaces the set of blocked network links. It also applies to nodes that start
+	// later.
 	SetLinks(cut map[Link]bool) error
 	// SetDisk sets a node's disk faults, which persist across restarts. The zero Disk clears them.
 	SetDisk(i int, d seam.Disk) error

@@ -16,8 +16,8 @@ import (
 // Injected records an injected fault. Times are relative to the start of the workload.
 type Injected struct {
 	Event
-	// Began and Healed are when the fault took effect and when it was removed. Ready is when all
-	// affected nodes accepted requests again, or zero if the wait for them timed out.
+	// The times at which the fault took effect, at which it was removed, and at which all affected
+	// nodes accepted requests again. The last is zero if the wait for the nodes timed out.
 	Began, Healed, Ready time.Duration
 	Note                 string // errors and other anomalies
 }

@@ -7,7 +7,7 @@ import (
 	"github.com/starling-db/starling/test/workload"
 )
 
-// profiles adds sessions with a token to the standard profiles.
+// profiles holds the standard workload profiles, plus two whose clients use session tokens.
 var profiles = slices.Concat(workload.Profiles, []workload.Profile{
 	{Bucket: workload.Siblings, R: 1, W: 1, Tokens: sessionTokens{}},
 	{Bucket: workload.LWW, R: 1, W: 2, Tokens: sessionTokens{}},

@@ -27,7 +27,7 @@ import (
 
 const largeValueBucket = "large"
 
-// valueStore is one client with its own connections.
+// valueStore reads and writes values through one of the client APIs. Each has its own connections.
 type valueStore interface {
 	// set replaces all versions of an item.
 	set(ctx context.Context, key string, value []byte) error

@@ -62,9 +62,9 @@ func (o *operator) run(ctx context.Context) {
 	}
 }
 
-// awaitStreamed waits until the rebalance has ended and all owners have their data. If each
-// rebalance began while the previous one was still streaming, reads below the default R would never
-// be checked again.
+// awaitStreamed waits until the rebalance has ended and all owners have their data. Reads below the
+// default R have no freshness guarantee during streaming, so back-to-back rebalances would exempt
+// all such reads from checking.
 func (o *operator) awaitStreamed(ctx context.Context) {
 	streaming := func(m client.RingMember) bool {
 		return m.Progress == nil || m.Progress.RangesDone < m.Progress.Ranges

@@ -21,8 +21,8 @@ const (
 )
 
 // ringWatcher records when items change owners. It calls the Cluster service directly, because the
-// client library omits the epoch that each member reports. An observation needs an answer from every
-// member, so one node is enough to ask.
+// client library omits the epoch that each member reports. It polls only one node: an observation
+// needs every member to be up, so failing over to another node would not help.
 type ringWatcher struct {
 	conn      *grpc.ClientConn
 	start     time.Time // time 0 of the history

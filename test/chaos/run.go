@@ -190,12 +190,13 @@ func Run(ctx context.Context, c Cluster, o Options) (*history.Run, []history.Vio
 	return run, violations, writeReport(o.Out, run.Ops, faults)
 }
 
-// changesTopology reports whether the run has an operator. Runs that corrupt disks have none: only
-// one replica may be bad at a time, and a rebalance would make other replicas depend on it.
+// changesTopology reports whether the run includes topology changes. Runs that corrupt disks do
+// not: only one replica may be bad at a time, and a rebalance would make other replicas depend on
+// it.
 func (o Options) changesTopology() bool { return !o.Corrupt }
 
-// startOperator starts the operator, if the run has one. stop waits for it to exit and records the
-// owner changes in a history. began is time 0 of that history.
+// startOperator starts making topology changes, if the run includes them. stop ends them and
+// records the owner changes in a history. began is time 0 of that history.
 func startOperator(
 	ctx context.Context, c Cluster, o Options, began time.Time, logf func(string, ...any),
 ) (stop func(*history.Run), err error) {

@@ -1,7 +1,7 @@
 // Package chaos injects faults into a cluster of real processes under load, records the clients'
 // history, and checks it against the database's guarantees. scripts/chaos runs it.
 //
-// Schedule derives the faults from a seed. A Cluster applies them to local processes or to
+// The fault schedule is derived from a seed. A Cluster applies the faults to local processes or to
 // containers. Run drives the workload, injects the faults, waits for recovery, reads every item
 // back and writes a report.
 package chaos
@@ -38,8 +38,8 @@ type Link struct{ From, To int }
 // Event is one fault.
 type Event struct {
 	Index int
-	// At is the start time, relative to the start of the workload, and For is the duration. A
-	// killed node needs additional time before it serves again.
+	// When the fault starts, relative to the start of the workload, and how long it lasts. A killed
+	// node needs additional time before it serves again.
 	At, For time.Duration
 	Kind    Kind
 	Nodes   []int  // affected nodes; for a network partition, one side

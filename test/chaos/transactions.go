@@ -19,7 +19,7 @@ const (
 	// commit one transaction per second. It also waits for the recovery of transaction records,
 	// which takes up to a minute.
 	thoroughDuration = 2 * time.Minute
-	// A run has up to maxStepKills such kills, at least minStepKillGap apart.
+	// maxStepKills and minStepKillGap limit how often a run kills a node after a transaction step.
 	maxStepKills   = 40
 	minStepKillGap = 2 * time.Second
 	// stepTimeout is how long a node may take to reach a step before another node is chosen.

@@ -37,7 +37,8 @@ func TestAcceptsValidHistories(t *testing.T) {
 	}
 }
 
-// edits each violate one guarantee in a history. An edit returns false if it does not apply.
+// edits lists ways to modify a valid history so that it violates one guarantee. An edit function
+// returns false if the history has no suitable operation.
 var edits = []struct {
 	name    string
 	policy  history.Policy

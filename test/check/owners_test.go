@@ -10,8 +10,8 @@ import (
 	"github.com/starling-db/starling/test/history"
 )
 
-// TestStaleReadsDuringOwnerChanges places one stale read before, in and after an owner change that
-// starts at 10 s, is streamed at 20 s and is drained at 30 s.
+// TestStaleReadsDuringOwnerChanges checks which stale reads are allowed while an item changes
+// owners. The change starts at 10 s, streaming ends at 20 s, and all hints are delivered by 30 s.
 func TestStaleReadsDuringOwnerChanges(t *testing.T) {
 	const stale, excused = true, false
 	for _, c := range []struct {

@@ -8,8 +8,9 @@ type mapMetaStore map[string][]byte
 func (b mapMetaStore) SetMeta(name string, value []byte) error { b[name] = value; return nil }
 func (b mapMetaStore) Meta(name string) ([]byte, error)        { return b[name], nil }
 
-// TestAbstention checks that a node that may have lost promises abstains until a majority has
-// reported its epochs and two epochs past the highest are committed.
+// TestAbstention checks when a node that may have lost its Paxos promises can vote again. First, a
+// majority of nodes must report their epoch numbers. Then two epochs beyond the highest reported
+// one must be committed.
 func TestAbstention(t *testing.T) {
 	disk := mapMetaStore{}
 	var a abstention

@@ -94,9 +94,9 @@ func TestCompetingProposers(t *testing.T) {
 	}
 }
 
-// TestMinority checks that a proposer that sees no live majority fails immediately, and that one
-// unaware of the failures reports an unknown outcome at its deadline. Nothing is chosen, so the
-// other nodes can later choose a different epoch.
+// TestMinority checks proposals without a majority. A proposer fails immediately if it knows that
+// most nodes are dead, and otherwise reports an unknown outcome at its deadline. Nothing is chosen
+// in either case, so the majority can later choose a different epoch.
 func TestMinority(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := newTestCluster(t, 5, 1, nil)
@@ -220,8 +220,8 @@ func TestCloseDuringProposal(t *testing.T) {
 	})
 }
 
-// TestRecordForLaterInstance checks that an acceptor whose metadata is older than its promise does
-// not vote until it has caught up.
+// TestRecordForLaterInstance rolls back an acceptor's cluster metadata, so that its stored Paxos
+// state belongs to a later epoch. The acceptor must not vote until its metadata has caught up.
 func TestRecordForLaterInstance(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := newTestCluster(t, 3, 0, nil)

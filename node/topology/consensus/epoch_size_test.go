@@ -12,9 +12,9 @@ import (
 	"github.com/starling-db/starling/storage"
 )
 
-// largestEpoch encodes the largest possible joint epoch. It has the maximum numbers of partitions,
-// members and owners, and a bucket with its own replication group. Its per-partition epoch marks
-// are as large as number, and no two adjacent marks are equal.
+// largestEpoch returns the largest possible encoding of an epoch during a rebalance. It has the
+// maximum numbers of partitions, members and owners, and a bucket with its own replication group.
+// Its per-partition tables alternate between number and number-1 to defeat run-length encoding.
 func largestEpoch(t *testing.T, number uint64) []byte {
 	t.Helper()
 	in := ring.PlanInput{Partitions: 4096, Replicas: ring.MaxReplicas}

@@ -289,7 +289,8 @@ func (w *testCluster) withLock(f func()) {
 	f()
 }
 
-// metadataPeers carries one node's metadata requests. The test cluster is already bootstrapped.
+// metadataPeers sends one node's metadata requests over the simulated network. It does not support
+// bootstrap requests, because the test cluster starts out bootstrapped.
 type metadataPeers struct {
 	metadatatest.Offline
 	w    *testCluster

@@ -53,8 +53,9 @@ func TestMembershipChangeKeepsBuckets(t *testing.T) {
 	})
 }
 
-// TestBucketsBeforeRebalance checks that a node that knows a joint epoch also knows all earlier
-// buckets and their quorums, on which the commit depends. The proposer was down when they changed.
+// TestBucketsBeforeRebalance checks that a node that starts a rebalance learns of all existing
+// buckets and their quorums, even if it was partitioned when they changed. It needs the quorums to
+// decide when the rebalance can commit.
 func TestBucketsBeforeRebalance(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := newTestCluster(t, 3, 0, nil)
@@ -111,9 +112,9 @@ func TestResolveReservations(t *testing.T) {
 	})
 }
 
-// TestAcceptedEpochBlocksReservations checks that a node that accepts a membership change returns its metadata if
-// it differs from the proposer's. The node grants no reservations, even after a restart, until the
-// epoch number is decided.
+// TestAcceptedEpochBlocksReservations checks an acceptor that has accepted a membership change. It
+// refuses to reserve bucket names, even after a restart, until that epoch is decided. Its reply
+// includes its cluster metadata only if the proposer's is different.
 func TestAcceptedEpochBlocksReservations(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := newTestCluster(t, 3, 0, nil)

@@ -194,8 +194,8 @@ func TestPlanRebalance(t *testing.T) {
 	}
 }
 
-// TestSkip checks that dead nodes can be skipped if the rebalance removes them or their handoff is
-// pending.
+// TestSkip checks which nodes an operator can tell the cluster to stop waiting for: those that the
+// current rebalance removes, and departed nodes with a pending handoff. A live node requires force.
 func TestSkip(t *testing.T) {
 	v := newTestView(t)
 	want := func(name string, force bool, what string) {

@@ -20,8 +20,7 @@ import (
 type Report struct {
 	Floor  string        `json:"floor"`
 	Result *bench.Result `json:"result"`
-	// CPU and ServerCPU are the CPU seconds used during the measurement by this process and by the
-	// processes in --pids.
+	// The CPU seconds used during the measurement, by this process and by the processes in --pids.
 	CPU       float64 `json:"cpu_seconds"`
 	ServerCPU float64 `json:"server_cpu_seconds"`
 }

@@ -13,7 +13,8 @@ import (
 // Etcd connects to an etcd cluster. Reads are linearizable, which is etcd's default.
 func Etcd(_ context.Context, addrs []string, _ int) (*Store, error) { return openEtcd(addrs, false) }
 
-// Transactions is like Etcd, but each put is conditional on the key existing.
+// Transactions connects to an etcd cluster, and runs each put as a transaction that requires the
+// key to exist.
 func Transactions(_ context.Context, addrs []string, _ int) (*Store, error) {
 	return openEtcd(addrs, true)
 }

@@ -127,7 +127,7 @@ func (c *natsConn) flush() {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	if c.w.Buffered() > 0 {
-		_ = c.w.Flush() // see request
+		_ = c.w.Flush() // on failure, requests wait until their contexts expire
 	}
 }
 
@@ -148,7 +148,7 @@ func (c *natsConn) read() {
 		}
 		id, headers, size, is := c.parse(string(line))
 		if !is {
-			continue // INFO
+			continue // not a reply, such as an INFO line
 		}
 		message := make([]byte, size+2)
 		if _, err := io.ReadFull(r, message); err != nil {

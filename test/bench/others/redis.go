@@ -133,8 +133,8 @@ func (c *redisConn) send() error {
 // maxReply limits the memory that a reader allocates for one reply.
 const maxReply = 32 << 20
 
-// reply reads a status, an integer or a value, which is nil for a missing key. If sent is not nil,
-// it returns that error without reading.
+// reply reads a status, an integer or a value, which is nil for a missing key. If it is passed an
+// error from an earlier step, it returns that error without reading.
 func (c *redisConn) reply(sent error) ([]byte, error) {
 	if sent != nil {
 		return nil, sent

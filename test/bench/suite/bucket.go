@@ -23,8 +23,9 @@ const (
 	retryTimeout = time.Minute
 )
 
-// bucket accesses the benchmark's bucket through this tree's client, whichever release serves it.
-// Like `starling bench` in the ycsb suite, it uses last-write-wins, strict quorums and synced writes.
+// bucket is a client for the benchmark's bucket. It always uses the current client library, even
+// against an older release. Like `starling bench` in the ycsb suite, it uses last-write-wins,
+// strict quorums and synced writes.
 type bucket struct {
 	*client.Client
 	replicas int

@@ -24,7 +24,8 @@ const (
 
 var bulkMeasurements = []string{smallLoad, largeLoad, batchGet, fileImport}
 
-// isBatchLoad reports whether a measurement also applies to stores other than Starling.
+// isBatchLoad reports whether name is one of the batch write measurements, the only ones that also
+// run on stores other than Starling.
 func isBatchLoad(name string) bool { return name == smallLoad || name == largeLoad }
 
 // bulkRun is one measurement of one store, on new servers.

@@ -49,7 +49,7 @@ func (s *suite) startCluster(ctx context.Context, name, parent string) error {
 // nodeArgs returns the flags of a store's nodes. The user's settings come last, so that they
 // override the suite's.
 func (o *options) nodeArgs(name string) []string {
-	// A scrub pass could overlap only one store's measurements.
+	// Disable scrubbing, which could run during one store's measurements and skew the comparison.
 	args := []string{"--log-level", "warn", "--scrub-rate", "0"}
 	if o.suite == sizeSuite {
 		args = append(args, "--cache-bytes", "32MiB", "--item-cache-bytes", "32MiB")

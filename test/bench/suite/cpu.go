@@ -64,7 +64,8 @@ func (s *suite) meter(store string, rows int, work func() error) (report, error)
 func (s *suite) awaitIdle(ctx context.Context, store string) error {
 	for range idleTimeout / idleWindow {
 		r, err := s.meter(store, 1e6, func() error { return pause(ctx, idleWindow) })
-		// For a million rows, the CPU time per million rows is the total.
+		// serverCPU is in seconds per million rows, so passing a million rows above makes it the
+		// total CPU time.
 		if err != nil || serverCPU(r) < idleCores*r.Result.Seconds {
 			return err
 		}

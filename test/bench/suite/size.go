@@ -28,11 +28,12 @@ const (
 // sizeMeasurements lists reads first, so that they do not pay for compactions that updates cause.
 var sizeMeasurements = []string{uniformRead, zipfianRead, scanRows, uniformUpdate, zipfianUpdate}
 
-// measureSize runs the size suite.
+// measureSize runs the size suite, which measures a data set much larger than the caches.
 //
-// A cluster is suspended with SIGSTOP except during its own turns. Its compactions therefore take no
-// CPU time or disk bandwidth from the other store, and are charged to its own next turn, as under
-// continuous load. Waiting for compactions between turns would instead hide their cost.
+// Each cluster is suspended with SIGSTOP while the other is measured. Its compactions therefore
+// take no CPU time or disk bandwidth from the other store, and count toward its own next
+// measurement, as under continuous load. Waiting for compactions to finish between measurements
+// would hide their cost.
 func (s *suite) measureSize(ctx context.Context) error {
 	for _, store := range s.o.stores {
 		if err := s.start(ctx, s.dir, store); err != nil {

@@ -17,7 +17,8 @@ import (
 	"github.com/starling-db/starling/test/probe"
 )
 
-// samplesPerLoad is the number of storage samples of a load that has at least as many batches.
+// samplesPerLoad is the number of times that a load samples the storage metrics. A short load takes
+// at most one sample per batch.
 const samplesPerLoad = 100
 
 // sustain writes every row the given number of times without a pause, and adds the result to

@@ -33,7 +33,7 @@ func table(rounds []round) []row {
 	return append(rows, evaluate(rounds, referenceBounds, row{Reference: true})...)
 }
 
-// evaluate returns a row for each measured target. kind supplies AtLeast and Reference.
+// evaluate returns a result for each measured target. Each result starts as a copy of kind.
 func evaluate(rounds []round, targets []target, kind row) (rows []row) {
 	for _, t := range targets {
 		out := kind

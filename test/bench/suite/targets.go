@@ -5,14 +5,15 @@ package main
 // target is a performance target for a workload or another measurement.
 type target struct {
 	workload, label string
-	// limit bounds the metric or, if against is set, its ratio to that store's.
+	// limit bounds the metric or, if the target names another store, the ratio of the metric to
+	// that store's.
 	limit   float64
 	against string
 	metric  func(report) float64
 }
 
-// upperBounds lists the targets that the median of all runs must not exceed. They and lowerBounds
-// are meant for a release built from commit 29c39ac.
+// upperBounds lists the targets that the median of all runs must not exceed. The limits here and in
+// lowerBounds assume that --release is a build of commit 29c39ac.
 var upperBounds = []target{
 	{"a", "server CPU relative to the release", 1, release, serverCPU},
 	{"b", "server CPU relative to the release", 1, release, serverCPU},
@@ -43,7 +44,7 @@ const (
 	maxSpaceAmplification = 2
 )
 
-// referenceBounds lists upper bounds to approach. They do not affect the exit code.
+// referenceBounds lists aspirational upper bounds. Missing one does not affect the exit code.
 var referenceBounds = []target{
 	{"a", "server CPU relative to the baseline", 1.3, floor, serverCPU},
 	{"b", "server CPU relative to the baseline", 1.2, floor, serverCPU},

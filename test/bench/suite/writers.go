@@ -50,8 +50,8 @@ func openPebbleStores(dir string) (stores pebbleStores, err error) {
 	return stores, nil
 }
 
-// pebbleOptions resembles the options of a node. It does not follow them, so that the reference
-// stays the same when the node is tuned.
+// pebbleOptions returns options similar to a node's. They are deliberately a separate copy, so that
+// tuning the node does not change this baseline.
 func pebbleOptions() *pebble.Options {
 	o := &pebble.Options{
 		FormatMajorVersion: pebble.FormatValueSeparation, CacheSize: 32 << 20,

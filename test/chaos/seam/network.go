@@ -28,7 +28,8 @@ func (s *Seams) Dial(ctx context.Context, addr string) (net.Conn, error) {
 	return newConn(s, inner, addr), nil
 }
 
-// waitOpen blocks until the direction is not cut, done is closed, or the deadline expires.
+// waitOpen waits until traffic in direction w is unblocked, done is closed, or the deadline
+// expires.
 func (s *Seams) waitOpen(w direction, done <-chan struct{}, by *deadline) error {
 	for {
 		cut, changed := s.cut(w)
@@ -75,14 +76,14 @@ func (d *deadline) wait() (passed <-chan time.Time, moved <-chan struct{}) {
 	return passed, d.moved
 }
 
-// conn is the dialing side of a connection. Writes in a cut direction block, which models TCP
-// retransmission, and data read from a cut direction is withheld. Only one goroutine may read at a
-// time, which holds for gRPC and memberlist.
+// conn is the dialing side of a connection. While outbound traffic is blocked, writes wait, which
+// models TCP retransmission. While inbound traffic is blocked, received data is withheld. Only one
+// goroutine may read at a time, which holds for gRPC and memberlist.
 type conn struct {
 	net.Conn
 	seams       *Seams
 	addr        string
-	withheld    []byte // read but withheld
+	withheld    []byte // received while inbound traffic was blocked
 	withheldErr error
 
 	readDeadline, writeDeadline *deadline
@@ -151,7 +152,7 @@ func (c *conn) Close() error {
 	return c.Conn.Close()
 }
 
-// Gossip wraps a gossip transport so that it drops packets sent in a cut direction.
+// Gossip wraps a gossip transport so that it drops packets sent to blocked addresses.
 func (s *Seams) Gossip(inner memberlist.Transport) memberlist.Transport { return &gossip{inner, s} }
 
 type gossip struct {

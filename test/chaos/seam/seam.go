@@ -13,8 +13,8 @@ import (
 
 // Settings is the complete set of active faults. The zero value injects none.
 type Settings struct {
-	// Out and In list the peer and gossip addresses (host:port) to which and from which traffic is
-	// blocked. To block traffic from a to b, add b to the Out of a, and a to the In of b.
+	// The peer and gossip addresses (host:port) to which and from which traffic is blocked. To
+	// block traffic from a to b, add b to a's outbound list, and a to b's inbound list.
 	Out  []string `json:"out,omitempty"`
 	In   []string `json:"in,omitempty"`
 	Disk Disk     `json:"disk,omitzero"`
@@ -42,7 +42,7 @@ type Seams struct {
 	changed   chan struct{} // closed and replaced on every change
 }
 
-// New returns Seams without active faults.
+// New returns an injector without active faults.
 func New() *Seams { return &Seams{changed: make(chan struct{})} }
 
 // Set replaces the active faults. It takes effect immediately, including for blocked operations.

@@ -6,7 +6,7 @@ import (
 	"github.com/starling-db/starling/node/transaction"
 )
 
-// InspectionPath returns the file to which the victim with the data directory dir writes a
+// InspectionPath returns the file to which the node with data directory dir writes a
 // transactions.Inspection when it receives SIGUSR1.
 func InspectionPath(dir string) string { return dir + ".transactions.json" }
 

@@ -13,7 +13,7 @@ import (
 // oracle computes the cover relations by brute force.
 type oracle struct {
 	it *item.Item
-	// may[a][b] holds if write a may cover write b, and must[a][b] if it certainly does.
+	// Entry [a][b] holds if write a may, or certainly does, cover (supersede) write b.
 	may, must relation
 }
 

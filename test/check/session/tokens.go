@@ -120,7 +120,7 @@ func (c *tokenChecker) checkDependencies(it *item.Item, ops []*history.Op) {
 			if read.Index != op.Index && (op.Kind == history.Read || !returnsWrite(read, op.Write)) {
 				continue
 			}
-			// A purged tombstone is missing from the siblings of a later value.
+			// With siblings, a dependency may be missing because tombstone GC has purged it.
 			e, unmet := required.firstUnmet(read, nil)
 			if unmet && (it.Bucket.Policy.SingleVersion() || !it.MayBePurged(e.writeIndex)) {
 				c.report(e.op, op, "operation %d returns neither write %s (%q) nor a successor",
