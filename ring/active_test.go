@@ -18,7 +18,7 @@ func TestEpochAgreesWithActiveLayouts(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	for name, next := range map[string]*Layout{"stable": nil, "moves": to, "moves and cuts": cut} {
+	for name, next := range map[string]*Layout{"stable": nil, "rebalance": to, "rebalance and split": cut} {
 		t.Run(name, func(t *testing.T) {
 			e := Genesis(from)
 			if next != nil {

@@ -47,7 +47,7 @@ func TestPlanChangesMembers(t *testing.T) {
 	}
 	single := threeZoneLayout(t, 1, 8)
 	if more, err := PlanChanges(single, []Change{{Kind: AddNode, Node: NodeID{9}, Weight: 1}}, 2); err != nil || more.Replicas() != 2 {
-		t.Errorf("owner lists stay short: %v", err)
+		t.Errorf("owner lists did not grow: %v", err)
 	}
 }
 
@@ -105,25 +105,25 @@ func TestPlanChangesRejectsInvalid(t *testing.T) {
 		changes []Change
 		index   int
 	}{
-		"nothing":                    {nil, -1},
-		"no node":                    {[]Change{{Kind: RemoveNode}}, 0},
-		"a member is added":          {[]Change{{Kind: AddNode, Node: one, Weight: 1}}, 0},
-		"a stranger is removed":      {[]Change{{Kind: RemoveNode, Node: new1}}, 0},
-		"a stranger is weighted":     {[]Change{{Kind: SetWeight, Node: new1, Weight: 2}}, 0},
-		"a stranger is replaced":     {[]Change{{Kind: ReplaceNode, Node: new1, With: NodeID{8}}}, 0},
-		"replaced by a member":       {[]Change{{Kind: ReplaceNode, Node: one, With: two}}, 0},
-		"replaced by nobody":         {[]Change{{Kind: ReplaceNode, Node: one}}, 0},
-		"replaced by itself":         {[]Change{{Kind: ReplaceNode, Node: one, With: one}}, 0},
-		"two changes of one node":    {[]Change{{Kind: SetWeight, Node: one, Weight: 2}, {Kind: RemoveNode, Node: one}}, 1},
-		"added and to replace":       {[]Change{{Kind: AddNode, Node: new1, Weight: 1}, {Kind: ReplaceNode, Node: one, With: new1}}, 1},
-		"a split with something":     {[]Change{{Kind: SplitPartitions, Partitions: 16}, {Kind: RemoveNode, Node: one}}, 0},
-		"an unknown kind":            {[]Change{{Kind: 77, Node: one}}, 0},
-		"all are removed":            {[]Change{{Kind: RemoveNode, Node: one}, {Kind: RemoveNode, Node: two}, {Kind: RemoveNode, Node: NodeID{3}}}, -1},
-		"the weight that it has":     {[]Change{{Kind: SetWeight, Node: one, Weight: 1}}, -1},
-		"the zone that it is in":     {[]Change{{Kind: SetZone, Node: one, Zone: "a"}}, -1},
-		"two replaced by one":        {[]Change{{Kind: ReplaceNode, Node: one, With: new1}, {Kind: ReplaceNode, Node: two, With: new1}}, 1},
-		"what replaces is replaced":  {[]Change{{Kind: ReplaceNode, Node: one, With: new1}, {Kind: ReplaceNode, Node: new1, With: NodeID{8}}}, 1},
-		"what is replaced is wanted": {[]Change{{Kind: ReplaceNode, Node: one, With: new1}, {Kind: SetZone, Node: one, Zone: "x"}}, 1},
+		"nothing":                     {nil, -1},
+		"no node":                     {[]Change{{Kind: RemoveNode}}, 0},
+		"a member is added":           {[]Change{{Kind: AddNode, Node: one, Weight: 1}}, 0},
+		"a non-member is removed":     {[]Change{{Kind: RemoveNode, Node: new1}}, 0},
+		"a non-member is weighted":    {[]Change{{Kind: SetWeight, Node: new1, Weight: 2}}, 0},
+		"a non-member is replaced":    {[]Change{{Kind: ReplaceNode, Node: new1, With: NodeID{8}}}, 0},
+		"replaced by a member":        {[]Change{{Kind: ReplaceNode, Node: one, With: two}}, 0},
+		"no replacement node":         {[]Change{{Kind: ReplaceNode, Node: one}}, 0},
+		"replaced by itself":          {[]Change{{Kind: ReplaceNode, Node: one, With: one}}, 0},
+		"two changes of one node":     {[]Change{{Kind: SetWeight, Node: one, Weight: 2}, {Kind: RemoveNode, Node: one}}, 1},
+		"added node is a replacement": {[]Change{{Kind: AddNode, Node: new1, Weight: 1}, {Kind: ReplaceNode, Node: one, With: new1}}, 1},
+		"split with another change":   {[]Change{{Kind: SplitPartitions, Partitions: 16}, {Kind: RemoveNode, Node: one}}, 0},
+		"an unknown kind":             {[]Change{{Kind: 77, Node: one}}, 0},
+		"all are removed":             {[]Change{{Kind: RemoveNode, Node: one}, {Kind: RemoveNode, Node: two}, {Kind: RemoveNode, Node: NodeID{3}}}, -1},
+		"unchanged weight":            {[]Change{{Kind: SetWeight, Node: one, Weight: 1}}, -1},
+		"unchanged zone":              {[]Change{{Kind: SetZone, Node: one, Zone: "a"}}, -1},
+		"two replaced by one":         {[]Change{{Kind: ReplaceNode, Node: one, With: new1}, {Kind: ReplaceNode, Node: two, With: new1}}, 1},
+		"replacement is replaced":     {[]Change{{Kind: ReplaceNode, Node: one, With: new1}, {Kind: ReplaceNode, Node: new1, With: NodeID{8}}}, 1},
+		"replaced node changes zone":  {[]Change{{Kind: ReplaceNode, Node: one, With: new1}, {Kind: SetZone, Node: one, Zone: "x"}}, 1},
 	} {
 		_, err := PlanChanges(l, test.changes, 2)
 		about := "cannot change the ring: "

@@ -114,11 +114,11 @@ func TestMayCommitIsMonotonic(t *testing.T) {
 		at, complete := r.Perm(5)[:r.IntN(6)], r.Perm(5)[:r.IntN(6)]
 		less := makeFacts(at[:r.IntN(len(at)+1)], complete[:r.IntN(len(complete)+1)])
 		if len(joint.MayCommit(q, less)) == 0 && len(joint.MayCommit(q, makeFacts(at, complete))) > 0 {
-			t.Fatalf("%+v: at %v, complete %v are less than a part of them", q, at, complete)
+			t.Fatalf("%+v: at %v, complete %v blocks a commit that a subset allows", q, at, complete)
 		}
 		for i := range 5 {
 			if stable.MayDrop(worldID(i), 1, 3, less) && !stable.MayDrop(worldID(i), 1, 3, makeFacts(at, complete)) {
-				t.Fatalf("node %d may drop no longer", i)
+				t.Fatalf("more progress revoked node %d's permission to drop", i)
 			}
 		}
 	}
@@ -159,7 +159,7 @@ func TestMayDrop(t *testing.T) {
 	// Ownership depends on N: a node that is an owner only at a larger N may drop the data of a
 	// smaller N.
 	if joint.MayDrop(worldID(2), 1, 3, makeFacts(nil, nil)) || !joint.MayDrop(worldID(4), 1, 2, makeFacts(nil, nil)) {
-		t.Error("N does not tell owners apart")
+		t.Error("MayDrop ignores N")
 	}
 }
 

@@ -129,7 +129,7 @@ func TestPlanBalancesDatacenters(t *testing.T) {
 				t.Errorf("%v, N=%d: counts differ by %d", centers, n, d)
 			}
 			if got, least := moved(l, grown, n); got > 2*least {
-				t.Errorf("%v, N=%d: adding a node makes %d new owners, %d would do", centers, n, got, least)
+				t.Errorf("%v, N=%d: adding a node makes %d new owners, the minimum is %d", centers, n, got, least)
 			}
 		}
 	}
@@ -211,7 +211,7 @@ func TestOwnersByDC(t *testing.T) {
 			}
 		}
 		if name, ok := l.DatacenterOf(NodeID{1}); ok {
-			t.Fatalf("a stranger is in %q", name)
+			t.Fatalf("a non-member is in datacenter %q", name)
 		}
 	}
 }

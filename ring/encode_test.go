@@ -100,7 +100,7 @@ func TestEpochRoundTrip(t *testing.T) {
 		for p := range 4 {
 			for n := 1; n <= MaxReplicas; n++ {
 				if got.Changed(p, n) != e.Changed(p, n) || got.Origin(p, n) != e.Origin(p, n) || got.NextOrigin(p, n) != e.NextOrigin(p, n) {
-					t.Fatalf("epoch %d: marks of partition %d at N=%d are lost", e.Number, p, n)
+					t.Fatalf("epoch %d: owner history of partition %d at N=%d changed in the round trip", e.Number, p, n)
 				}
 			}
 		}
@@ -128,7 +128,7 @@ func TestDecodeEpochRejectsCorruption(t *testing.T) {
 		}
 		var de *strict.Error
 		if _, err := DecodeEpoch(append(bytes.Clone(b), 0)); !errors.As(err, &de) || de.Offset != len(b) {
-			t.Fatalf("a byte behind: %v", err)
+			t.Fatalf("trailing byte: %v", err)
 		}
 	}
 }
@@ -138,45 +138,45 @@ func TestDecodeEpochRejectsInvalidFields(t *testing.T) {
 	const good = "010000" + "07" + "0101" + "01" + "0161" + "01" + id1 + "00" + "01" + "0000" + "0e00" + "0e00"
 	b, _ := hex.DecodeString(good)
 	if _, err := DecodeEpoch(b); err != nil {
-		t.Fatalf("the one to spoil: %v", err)
+		t.Fatalf("valid baseline encoding: %v", err)
 	}
 	for name, text := range map[string]string{
-		"newer format":         "04" + good[2:],
-		"no datacenter":        "03" + good[2:] + "01" + "0000000000000001" + "030002" + "00" + "0200" + "0200",
-		"too few in all":       "03" + good[2:] + "01" + "0000000000000001" + "030002" + "01016101" + "0200" + "0200",
-		"one datacenter again": "03" + good[2:] + "01" + "0000000000000001" + "030002" + "02016101016101" + "0200" + "0200",
-		"out of order":         "03" + good[2:] + "01" + "0000000000000001" + "030002" + "02016201016101" + "0200" + "0200",
-		"other format":         "02" + good[2:],
-		"no bucket":            "02" + good[2:] + "00",
-		"bucket 0":             "02" + good[2:] + "01" + "0000000000000000" + "030002" + "0200" + "0200",
-		"made with N=0":        "02" + good[2:] + "01" + "0000000000000001" + "000002" + "0200" + "0200",
-		"N=8":                  "02" + good[2:] + "01" + "0000000000000001" + "030008" + "0200" + "0200",
-		"one bucket twice":     "02" + good[2:] + "02" + "0000000000000001" + "030002" + "0200" + "0200" + "0000000000000001" + "030002" + "0200" + "0200",
-		"too many buckets":     "02" + good[2:] + "f901",
-		"since tomorrow":       "02" + good[2:] + "01" + "0000000000000001" + "030102" + "0200" + "0200",
-		"a bucket's long run":  "02" + good[2:] + "01" + "0000000000000001" + "030002" + "0300" + "0200",
-		"unknown kind":         "0102" + good[4:],
-		"long number":          "01008000" + good[6:],
-		"65 bits":              "0100ffffffffffffffffff7f" + good[6:],
-		"2^17 partitions":      "010000" + "07" + "1101" + good[12:],
-		"no replicas":          "010000" + "07" + "0100" + good[12:],
-		"more than members":    "010000" + "07" + "0102" + good[12:],
-		"no zones":             "010000" + "07" + "0101" + "00" + "01" + id1 + "00" + "01" + "0000" + "0e00" + "0e00",
-		"no members":           "010000" + "07" + "0101" + "00" + "00" + "0e00" + "0e00",
-		"a zone of nobody":     "010000" + "07" + "0101" + "02" + "0161" + "0162" + "01" + id1 + "00" + "01" + "0000" + "0e00" + "0e00",
-		"zones out of order":   "010000" + "07" + "0101" + "02" + "0162" + "0161" + "02" + id1 + "00" + "01" + id2 + "01" + "01" + "0000" + "0e00" + "0e00",
-		"ids out of order":     "010000" + "07" + "0101" + "01" + "0161" + "02" + id2 + "00" + "01" + id1 + "00" + "01" + "0000" + "0e00" + "0e00",
-		"zero id":              "010000" + "07" + "0101" + "01" + "0161" + "01" + "00000000000000000000000000000000" + "00" + "01" + "0000" + "0e00" + "0e00",
-		"no such zone":         "010000" + "07" + "0101" + "01" + "0161" + "01" + id1 + "01" + "01" + "0000" + "0e00" + "0e00",
-		"weight 0":             "010000" + "07" + "0101" + "01" + "0161" + "01" + id1 + "00" + "00" + "0000" + "0e00" + "0e00",
-		"no such owner":        "010000" + "07" + "0101" + "01" + "0161" + "01" + id1 + "00" + "01" + "0001" + "0e00" + "0e00",
-		"one owner twice":      "010000" + "07" + "0002" + "01" + "0161" + "02" + id1 + "00" + "01" + id2 + "00" + "01" + "0101" + "0700" + "0700",
-		"too short a table":    good[:len(good)-8] + "0d00" + "0e00",
-		"too long a table":     good[:len(good)-8] + "0f00" + "0e00",
-		"empty run":            good[:len(good)-8] + "0000" + "0e00",
-		"split run":            good[:len(good)-8] + "01000d00" + "0e00",
-		"changed tomorrow":     good[:len(good)-8] + "0e01" + "0e00",
-		"came before changed":  "010002" + good[6:len(good)-8] + "0e01" + "0e02",
+		"newer format":              "04" + good[2:],
+		"no datacenter":             "03" + good[2:] + "01" + "0000000000000001" + "030002" + "00" + "0200" + "0200",
+		"counts sum to less than N": "03" + good[2:] + "01" + "0000000000000001" + "030002" + "01016101" + "0200" + "0200",
+		"duplicate datacenter":      "03" + good[2:] + "01" + "0000000000000001" + "030002" + "02016101016101" + "0200" + "0200",
+		"out of order":              "03" + good[2:] + "01" + "0000000000000001" + "030002" + "02016201016101" + "0200" + "0200",
+		"other format":              "02" + good[2:],
+		"no bucket":                 "02" + good[2:] + "00",
+		"bucket 0":                  "02" + good[2:] + "01" + "0000000000000000" + "030002" + "0200" + "0200",
+		"made with N=0":             "02" + good[2:] + "01" + "0000000000000001" + "000002" + "0200" + "0200",
+		"N=8":                       "02" + good[2:] + "01" + "0000000000000001" + "030008" + "0200" + "0200",
+		"one bucket twice":          "02" + good[2:] + "02" + "0000000000000001" + "030002" + "0200" + "0200" + "0000000000000001" + "030002" + "0200" + "0200",
+		"too many buckets":          "02" + good[2:] + "f901",
+		"group from a future epoch": "02" + good[2:] + "01" + "0000000000000001" + "030102" + "0200" + "0200",
+		"a bucket's long run":       "02" + good[2:] + "01" + "0000000000000001" + "030002" + "0300" + "0200",
+		"unknown kind":              "0102" + good[4:],
+		"long number":               "01008000" + good[6:],
+		"65 bits":                   "0100ffffffffffffffffff7f" + good[6:],
+		"2^17 partitions":           "010000" + "07" + "1101" + good[12:],
+		"no replicas":               "010000" + "07" + "0100" + good[12:],
+		"more than members":         "010000" + "07" + "0102" + good[12:],
+		"no zones":                  "010000" + "07" + "0101" + "00" + "01" + id1 + "00" + "01" + "0000" + "0e00" + "0e00",
+		"no members":                "010000" + "07" + "0101" + "00" + "00" + "0e00" + "0e00",
+		"zone without members":      "010000" + "07" + "0101" + "02" + "0161" + "0162" + "01" + id1 + "00" + "01" + "0000" + "0e00" + "0e00",
+		"zones out of order":        "010000" + "07" + "0101" + "02" + "0162" + "0161" + "02" + id1 + "00" + "01" + id2 + "01" + "01" + "0000" + "0e00" + "0e00",
+		"ids out of order":          "010000" + "07" + "0101" + "01" + "0161" + "02" + id2 + "00" + "01" + id1 + "00" + "01" + "0000" + "0e00" + "0e00",
+		"zero id":                   "010000" + "07" + "0101" + "01" + "0161" + "01" + "00000000000000000000000000000000" + "00" + "01" + "0000" + "0e00" + "0e00",
+		"no such zone":              "010000" + "07" + "0101" + "01" + "0161" + "01" + id1 + "01" + "01" + "0000" + "0e00" + "0e00",
+		"weight 0":                  "010000" + "07" + "0101" + "01" + "0161" + "01" + id1 + "00" + "00" + "0000" + "0e00" + "0e00",
+		"no such owner":             "010000" + "07" + "0101" + "01" + "0161" + "01" + id1 + "00" + "01" + "0001" + "0e00" + "0e00",
+		"one owner twice":           "010000" + "07" + "0002" + "01" + "0161" + "02" + id1 + "00" + "01" + id2 + "00" + "01" + "0101" + "0700" + "0700",
+		"too short a table":         good[:len(good)-8] + "0d00" + "0e00",
+		"too long a table":          good[:len(good)-8] + "0f00" + "0e00",
+		"empty run":                 good[:len(good)-8] + "0000" + "0e00",
+		"split run":                 good[:len(good)-8] + "01000d00" + "0e00",
+		"changed in a future epoch": good[:len(good)-8] + "0e01" + "0e00",
+		"origin after last change":  "010002" + good[6:len(good)-8] + "0e01" + "0e02",
 	} {
 		b, err := hex.DecodeString(text)
 		if err != nil {
@@ -228,7 +228,7 @@ func FuzzDecodeEpoch(f *testing.F) {
 				t.Fatalf("the epoch that follows can't be decoded: %v", err)
 			}
 			if !next.Base.Equal(e.Base) && !next.Base.Equal(e.Next) {
-				t.Fatal("a move ends on a third layout")
+				t.Fatal("the rebalance ended with neither its base nor its next layout")
 			}
 			if err := e.Follows(next); err != nil && e.Next.Version() > e.Base.Version() {
 				t.Fatal(err)

@@ -56,7 +56,7 @@ func TestShare(t *testing.T) {
 		}
 	}
 	if p, share := l.Share(NodeID{1}, 3); p != 0 || share != 0 {
-		t.Errorf("a stranger owns %d partitions, %v", p, share)
+		t.Errorf("a non-member owns %d partitions, %v", p, share)
 	}
 	if p, share := l.Share(l.Members()[0].ID, -1); p != 0 || share != 0 {
 		t.Errorf("for N=-1 a member owns %d partitions, %v", p, share)

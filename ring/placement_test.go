@@ -61,10 +61,10 @@ func TestPlacementAgainstOracle(t *testing.T) {
 				t.Fatalf("%v of %v: %v, want %v", centers, l.Preference(p), owners, want)
 			}
 			if want := oraclePlacement(l, p, centers, 2); !sameSet(guardians, want) || !slices.Equal(guardians[:len(owners)], owners) {
-				t.Fatalf("%v: guardians %v of owners %v, want %v", centers, guardians, owners, want)
+				t.Fatalf("%v: coordinators %v of owners %v, want %v", centers, guardians, owners, want)
 			}
 			if !sameSet(all, l.Preference(p)) || !slices.Equal(all[:len(guardians)], guardians) {
-				t.Fatalf("%v: preference %v, guardians %v", centers, all, guardians)
+				t.Fatalf("%v: preference %v, coordinators %v", centers, all, guardians)
 			}
 			if part := 4*p + r.IntN(4); !slices.Equal(cut.owners(part), owners) || !slices.Equal(cut.coordinators(part), guardians) {
 				t.Fatalf("%v: a part of partition %d has owners %v, and the whole %v", centers, p, cut.owners(part), owners)

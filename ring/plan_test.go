@@ -116,13 +116,13 @@ func TestPlanMeetsQuotas(t *testing.T) {
 			}
 			for _, more := range groups {
 				if exact && more != 0 {
-					t.Fatalf("zones %v, %d partitions, N=%d: nodes that share own %d more than their quotas", zoneSizes(l), in.Partitions, n, more)
+					t.Fatalf("zones %v, %d partitions, N=%d: the nodes of an exchange pool own %d more than their quotas", zoneSizes(l), in.Partitions, n, more)
 				}
 			}
 		}
 	}
 	if misses > 100 {
-		t.Errorf("%d counts are off where zones are fewer than owners: that is to be rare", misses)
+		t.Errorf("%d quotas missed with fewer zones than owners, want at most 100", misses)
 	}
 }
 
@@ -270,18 +270,18 @@ func TestPlanMovesLittle(t *testing.T) {
 		for n := 1; n <= 3; n++ {
 			got, least := moved(first, grown, n)
 			if got > least {
-				t.Errorf("%+v, N=%d: adding a node makes %d new owners, %d would do", c, n, got, least)
+				t.Errorf("%+v, N=%d: adding a node makes %d new owners, the minimum is %d", c, n, got, least)
 			}
 			got, least = moved(grown, shrunk, n)
 			if got > least+least/4+2 {
-				t.Errorf("%+v, N=%d: removing a node makes %d new owners, %d would do", c, n, got, least)
+				t.Errorf("%+v, N=%d: removing a node makes %d new owners, the minimum is %d", c, n, got, least)
 			}
 		}
 		if c.zones == 1 {
 			for p := range first.Partitions() {
 				for _, id := range grown.Owners(p, 1) {
 					if id != members[c.nodes].ID && id != first.Owners(p, 1)[0] && !first.IsOwner(p, 5, id) {
-						t.Errorf("%+v: partition %d went to a stranger that is not the new node", c, p)
+						t.Errorf("%+v: partition %d moved to an existing node that was not an owner", c, p)
 					}
 				}
 			}
@@ -306,8 +306,8 @@ func TestPlanChangesMoveLittle(t *testing.T) {
 	} {
 		in.Members = c.members
 		got, least := moved(in.Previous, mustPlan(t, in), 3)
-		if t.Logf("%s: %d new owners, counts demand %d", c.change, got, least); got > least+least/5 {
-			t.Errorf("%s: %d new owners, counts demand %d", c.change, got, least)
+		if t.Logf("%s: %d new owners, the minimum is %d", c.change, got, least); got > least+least/5 {
+			t.Errorf("%s: %d new owners, the minimum is %d", c.change, got, least)
 		}
 	}
 }
@@ -322,7 +322,7 @@ func TestPlanJoinMovesItsShare(t *testing.T) {
 		for _, partitions := range []int{256, 4096, 16384}[:long.Rounds(3)] {
 			for seed := range uint64(min(3, 16384/partitions)) {
 				if own, others := joinOne(t, rand.New(rand.NewPCG(seed, 6)), c.nodes, c.zones, partitions); others > 1 {
-					t.Errorf("%d nodes in %d zones, %d partitions: a join makes %d new owners of others, its share is %d", c.nodes, c.zones, partitions, others, own)
+					t.Errorf("%d nodes in %d zones, %d partitions: a join moves %d replicas to existing nodes, its share is %d", c.nodes, c.zones, partitions, others, own)
 				}
 			}
 		}
@@ -355,15 +355,15 @@ func TestPlanJoinInAnyZones(t *testing.T) {
 		nodes, partitions := max(zones, 3)+r.IntN([]int{5, 30, 300, 1000}[r.IntN(4)]), 64<<r.IntN(7)
 		own, others := joinOne(t, r, nodes, zones, partitions)
 		if others > 1 {
-			t.Logf("%d nodes in %d zones, %d partitions: %d new owners of others beside a share of %d", nodes, zones, partitions, others, own)
+			t.Logf("%d nodes in %d zones, %d partitions: %d replicas moved to existing nodes; the new node got %d", nodes, zones, partitions, others, own)
 			inexact++
 		}
 		if others > 4 {
-			t.Errorf("%d nodes in %d zones, %d partitions: a join makes %d new owners of others, its share is %d", nodes, zones, partitions, others, own)
+			t.Errorf("%d nodes in %d zones, %d partitions: a join moves %d replicas to existing nodes, its share is %d", nodes, zones, partitions, others, own)
 		}
 	}
 	if t.Logf("%d of %d rings", inexact, rings); inexact > rings/100 {
-		t.Errorf("%d of %d joins make others new owners, too", inexact, rings)
+		t.Errorf("%d of %d joins moved several replicas to existing nodes", inexact, rings)
 	}
 }
 
@@ -401,7 +401,7 @@ func TestPlanSequentialJoins(t *testing.T) {
 		partitions := 64 << r.IntN(5)
 		joinSequentially(t, members, 3, partitions, func(nodes, own, others int) {
 			if others > 1 {
-				t.Errorf("%d zones, %d partitions: node %d makes %d new owners of others, its share is %d", zones, partitions, nodes, others, own)
+				t.Errorf("%d zones, %d partitions: node %d moves %d replicas to existing nodes, its share is %d", zones, partitions, nodes, others, own)
 			}
 		})
 	}
@@ -431,9 +431,9 @@ func TestPlanSequentialJoinsInAnyZones(t *testing.T) {
 			}
 		})
 	}
-	t.Logf("%d of %d joins make others new owners more than once; %d times in all, beside shares of %d", inexact, joins, beside, shares)
+	t.Logf("%d of %d joins moved several replicas to existing nodes; %d went to existing nodes, %d to new ones", inexact, joins, beside, shares)
 	if inexact > joins/25 || beside > shares/100 {
-		t.Error("that is more than it was")
+		t.Error("too many replicas moved to existing nodes")
 	}
 }
 
@@ -448,7 +448,7 @@ func TestPlanJoinWithUnavoidableMoves(t *testing.T) {
 	joinSequentially(t, members, 9, 1024, func(nodes, own, others int) {
 		t.Logf("node %d: %d, and %d of others", nodes, own, others)
 		if least := 1024/44 - 4; nodes == 12 && others < least || others > 30 {
-			t.Errorf("node %d makes %d new owners of others", nodes, others)
+			t.Errorf("node %d moves %d replicas to existing nodes", nodes, others)
 		}
 	})
 }
@@ -476,7 +476,7 @@ func TestPlanSpreadsNewOwners(t *testing.T) {
 			seconds += max(0, n-1)
 		}
 		if least := max(0, all-c.partitions); seconds > least+c.partitions/20 {
-			t.Errorf("%+v: %d of %d new owners are not the first of their partition, %d would do", c, seconds, all, least)
+			t.Errorf("%+v: %d of %d new owners are not the first of their partition, the minimum is %d", c, seconds, all, least)
 		}
 	}
 }
@@ -592,19 +592,19 @@ func TestPlanRejectsInvalidInput(t *testing.T) {
 		field string
 		spoil func(*PlanInput)
 	}{
-		"no members":         {"Members", func(in *PlanInput) { in.Members = nil }},
-		"too many members":   {"Members", func(in *PlanInput) { in.Members = make([]Member, MaxMembers+1) }},
-		"no id":              {"Members", func(in *PlanInput) { in.Members[2].ID = NodeID{} }},
-		"one id twice":       {"Members", func(in *PlanInput) { in.Members[2].ID = in.Members[0].ID }},
-		"no weight":          {"Members", func(in *PlanInput) { in.Members[2].Weight = 0 }},
-		"long zone":          {"Members", func(in *PlanInput) { in.Members[2].Zone = strings.Repeat("z", 256) }},
-		"no partitions":      {"Partitions", func(in *PlanInput) { in.Partitions = 0 }},
-		"12 partitions":      {"Partitions", func(in *PlanInput) { in.Partitions = 12 }},
-		"negative":           {"Partitions", func(in *PlanInput) { in.Partitions = math.MinInt }},
-		"too many":           {"Partitions", func(in *PlanInput) { in.Partitions = 2 * MaxPartitions }},
-		"no replicas":        {"Replicas", func(in *PlanInput) { in.Replicas = 0 }},
-		"more than members":  {"Replicas", func(in *PlanInput) { in.Replicas = 5 }},
-		"another Q than now": {"Previous", func(in *PlanInput) { in.Previous = other }},
+		"no members":              {"Members", func(in *PlanInput) { in.Members = nil }},
+		"too many members":        {"Members", func(in *PlanInput) { in.Members = make([]Member, MaxMembers+1) }},
+		"no id":                   {"Members", func(in *PlanInput) { in.Members[2].ID = NodeID{} }},
+		"one id twice":            {"Members", func(in *PlanInput) { in.Members[2].ID = in.Members[0].ID }},
+		"no weight":               {"Members", func(in *PlanInput) { in.Members[2].Weight = 0 }},
+		"long zone":               {"Members", func(in *PlanInput) { in.Members[2].Zone = strings.Repeat("z", 256) }},
+		"no partitions":           {"Partitions", func(in *PlanInput) { in.Partitions = 0 }},
+		"12 partitions":           {"Partitions", func(in *PlanInput) { in.Partitions = 12 }},
+		"negative":                {"Partitions", func(in *PlanInput) { in.Partitions = math.MinInt }},
+		"too many":                {"Partitions", func(in *PlanInput) { in.Partitions = 2 * MaxPartitions }},
+		"no replicas":             {"Replicas", func(in *PlanInput) { in.Replicas = 0 }},
+		"more than members":       {"Replicas", func(in *PlanInput) { in.Replicas = 5 }},
+		"partition count changed": {"Previous", func(in *PlanInput) { in.Previous = other }},
 	} {
 		in := good()
 		c.spoil(&in)

@@ -57,10 +57,10 @@ func TestPreferenceAgainstOracle(t *testing.T) {
 			for n := 0; n <= MaxReplicas+1; n++ {
 				k := min(n, l.Replicas())
 				if !slices.Equal(l.Owners(p, n), got[:k]) {
-					t.Fatalf("owners for N=%d are no prefix of the preference list", n)
+					t.Fatalf("owners for N=%d are not a prefix of the preference list", n)
 				}
 				if g := l.Guardians(p, n); !slices.Equal(g, got[:min(2*k, len(got))]) {
-					t.Fatalf("guardians for N=%d are no prefix of the preference list: %v", n, g)
+					t.Fatalf("guardians for N=%d are not a prefix of the preference list: %v", n, g)
 				}
 			}
 		}
@@ -114,7 +114,7 @@ func checkPreflist(t *testing.T, l *Layout, p, n int, up func(NodeID) bool) {
 	reachable := 0
 	for i, id := range guardians {
 		if asked[id] > 1 {
-			t.Fatalf("asked %d times about one node", asked[id])
+			t.Fatalf("checked one node's liveness %d times", asked[id])
 		}
 		if !up(id) {
 			continue
@@ -137,12 +137,12 @@ func checkTargets(t *testing.T, l *Layout, p, n int, got []Target, up func(NodeI
 	nodes, stoodFor := make(map[NodeID]bool), make(map[NodeID]bool)
 	for _, target := range got {
 		if nodes[target.Node] || !up(target.Node) || !l.IsGuardian(p, n, target.Node) {
-			t.Fatalf("target %v is there twice, or down, or no guardian", target)
+			t.Fatalf("target %v is a duplicate, is down or is not an eligible coordinator", target)
 		}
 		nodes[target.Node] = true
 		if target.HintFor.IsZero() {
 			if !l.IsOwner(p, n, target.Node) {
-				t.Fatalf("%v stands for itself and is no owner", target.Node)
+				t.Fatalf("%v is neither an owner nor a fallback", target.Node)
 			}
 			continue
 		}

@@ -35,7 +35,7 @@ func TestPreviewAgainstOracle(t *testing.T) {
 			}
 			again, err := e.Preview(next, []int{7, 3, 1})
 			if err != nil || !reflect.DeepEqual(v, again) {
-				t.Fatal("asked again, it says something else")
+				t.Fatal("Preview depends on the order of its arguments")
 			}
 		}
 	}
@@ -130,7 +130,7 @@ func TestPreviewWarns(t *testing.T) {
 		n    int
 		want map[WarningKind]string
 	}{
-		"nothing to say": {newLayout(2, base.members, 2, 1, []uint16{0, 1}), 1, nil},
+		"no warnings": {newLayout(2, base.members, 2, 1, []uint16{0, 1}), 1, nil},
 		"few members": {newLayout(2, base.members, 2, 2, []uint16{0, 1, 1, 0}), 3, map[WarningKind]string{
 			FewMembers: "has only 2 owners", FewZones: "span only 2 zones"}},
 		"few zones": {newLayout(2, []Member{member(1, "a", 1), member(2, "a", 1)}, 2, 2, []uint16{0, 1, 1, 0}), 2, map[WarningKind]string{
@@ -166,7 +166,7 @@ func TestPreviewRejectsInvalid(t *testing.T) {
 	r := rand.New(rand.NewPCG(92, 1))
 	l := mustPlan(t, PlanInput{Members: testMembers(r, 3, 1), Partitions: 4, Replicas: 3})
 	if v, err := Genesis(l).Preview(l, []int{3}); v != nil || !errors.Is(err, ErrInvalidTransition) {
-		t.Errorf("of the layout in force: %v, %v", v, err)
+		t.Errorf("preview of the current layout: %v, %v", v, err)
 	}
 }
 

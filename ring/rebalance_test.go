@@ -23,7 +23,7 @@ func TestRebalancesLoseNoWrites(t *testing.T) {
 	}
 	t.Logf("%d commits, %d reads", commits, reads)
 	if commits < 1000 || reads < 5000 {
-		t.Fatalf("%d commits and %d reads: the worlds have become too tame", commits, reads)
+		t.Fatalf("%d commits and %d reads: too few for adequate coverage", commits, reads)
 	}
 }
 
@@ -37,16 +37,16 @@ func TestEveryRebalanceRuleIsNeeded(t *testing.T) {
 		thin bool
 		from uint64 // first seed to try; if nonzero, it is known to cause a violation
 	}{
-		"no fence":                            {off: disabledRules{fence: true}},
-		"owner sets compared, not changed":    {off: disabledRules{changed: true}, from: 2334},
-		"pulls are not fenced":                {off: disabledRules{streamFence: true}},
+		"no epoch check":                      {off: disabledRules{fence: true}},
+		"epoch check compares owner sets":     {off: disabledRules{changed: true}, from: 2334},
+		"no epoch check for streams":          {off: disabledRules{streamFence: true}},
 		"only the old layout is read":         {off: disabledRules{readOld: true}, from: 92},
 		"only the new layout is read":         {off: disabledRules{readNew: true}},
 		"one source is enough":                {off: disabledRules{oneSource: true}},
-		"sources for what is acknowledged":    {off: disabledRules{writeQuorumSources: true}},
-		"owners that stay do not pull":        {off: disabledRules{retainedOwnersSkip: true}},
+		"sources cover only write quorums":    {off: disabledRules{writeQuorumSources: true}},
+		"retained owners do not stream":       {off: disabledRules{retainedOwnersSkip: true}},
 		"commit without the old owners":       {off: disabledRules{commitUnfenced: true}, from: 547},
-		"commit with nobody complete":         {off: disabledRules{commitIncomplete: true}},
+		"commit before streaming completes":   {off: disabledRules{commitIncomplete: true}},
 		"an origin is used again":             {off: disabledRules{reuseName: true}},
 		"drop before all owners are complete": {off: disabledRules{dropEarly: true}, thin: true},
 		"sources of two layouts add up":       {off: disabledRules{keepSources: true}, thin: true, from: 450},
@@ -60,7 +60,7 @@ func TestEveryRebalanceRuleIsNeeded(t *testing.T) {
 					return
 				}
 			}
-			t.Error("nothing is broken without it")
+			t.Error("disabling the rule violated no invariant")
 		})
 	}
 }

@@ -21,14 +21,14 @@ func TestOwnersThatChangeDatacenterMove(t *testing.T) {
 		from3    bool // whether the first three owners of partition 0, nodes 1, 4 and 2, move
 		all      bool
 	}{
-		{"other zones of the same", two, [6]string{"eu/2", "eu/1", "eu/1", "us/7", "us/2", "us/3"}, false, false},
-		{"two change places", two, [6]string{"eu/1", "eu/2", "us/3", "us/1", "us/2", "eu/3"}, false, true},
-		{"one goes to the other", two, [6]string{"eu/1", "us/2", "eu/3", "us/1", "us/2", "us/3"}, true, true},
-		{"the names change places", two, [6]string{"us/1", "us/2", "us/3", "eu/1", "eu/2", "eu/3"}, true, true},
-		{"one gets a new name", two, [6]string{"eu/1", "eu/2", "eu/3", "asia/1", "asia/2", "asia/3"}, false, false},
-		{"the only one gets a name", [6]string{"1", "2", "3", "1", "2", "3"}, [6]string{"eu/1", "eu/2", "eu/3", "eu/1", "eu/2", "eu/3"}, false, false},
-		{"one becomes two", [6]string{"1", "2", "3", "1", "2", "3"}, two, true, true},
-		{"two become one", two, [6]string{"1", "2", "3", "1", "2", "3"}, true, true},
+		{"zones change within datacenters", two, [6]string{"eu/2", "eu/1", "eu/1", "us/7", "us/2", "us/3"}, false, false},
+		{"two nodes swap datacenters", two, [6]string{"eu/1", "eu/2", "us/3", "us/1", "us/2", "eu/3"}, false, true},
+		{"one node changes datacenter", two, [6]string{"eu/1", "us/2", "eu/3", "us/1", "us/2", "us/3"}, true, true},
+		{"datacenters swap names", two, [6]string{"us/1", "us/2", "us/3", "eu/1", "eu/2", "eu/3"}, true, true},
+		{"datacenter renamed", two, [6]string{"eu/1", "eu/2", "eu/3", "asia/1", "asia/2", "asia/3"}, false, false},
+		{"unnamed datacenter gets a name", [6]string{"1", "2", "3", "1", "2", "3"}, [6]string{"eu/1", "eu/2", "eu/3", "eu/1", "eu/2", "eu/3"}, false, false},
+		{"datacenter splits", [6]string{"1", "2", "3", "1", "2", "3"}, two, true, true},
+		{"datacenters merge", two, [6]string{"1", "2", "3", "1", "2", "3"}, true, true},
 	} {
 		e, err := Genesis(layout(1, c.from)).Begin(layout(2, c.to))
 		if err != nil {

@@ -112,7 +112,7 @@ func TestReplicationGroupsAgainstOracle(t *testing.T) {
 		}
 	}
 	if resized < 100 || aborted < 25 {
-		t.Fatalf("%d changes of N, %d of them given up: the histories have become too tame", resized, aborted)
+		t.Fatalf("%d changes of N, %d of them aborted: too few for adequate coverage", resized, aborted)
 	}
 }
 
@@ -137,13 +137,13 @@ func checkReplicationGroup(t *testing.T, e *Epoch, p, c int, of bucketOracle, i 
 		}
 	}
 	if got := e.Changed(p, c); got != changed {
-		t.Fatalf("epoch %d, partition %d, column %d: changed at %d, want %d", i, p, c, got, changed)
+		t.Fatalf("epoch %d, partition %d, group %d: changed at %d, want %d", i, p, c, got, changed)
 	}
 	if got, want := e.Origin(p, c), of.origin(i, cell, 0); got != want {
-		t.Fatalf("epoch %d, partition %d, column %d: origin %d, want %d", i, p, c, got, want)
+		t.Fatalf("epoch %d, partition %d, group %d: origin %d, want %d", i, p, c, got, want)
 	}
 	if got, want := e.NextOrigin(p, c), of.origin(i, cell, 1); got != want {
-		t.Fatalf("epoch %d, partition %d, column %d: next origin %d, want %d", i, p, c, got, want)
+		t.Fatalf("epoch %d, partition %d, group %d: next origin %d, want %d", i, p, c, got, want)
 	}
 	own, _ := e.Resized(c)
 	if own.Centers == nil && !slices.Equal(e.Owners(p, c), e.Base.Owners(e.basePartition(p), e.Replicas(c))) ||
@@ -152,7 +152,7 @@ func checkReplicationGroup(t *testing.T, e *Epoch, p, c int, of bucketOracle, i 
 		own.Centers != nil && !sameSet(e.Owners(p, c), oraclePlacement(e.Base, e.basePartition(p), own.Centers, 1)) ||
 		own.NextCenters != nil && !sameSet(e.NextOwners(p, c),
 			oraclePlacement(e.partitioningLayout(), p, own.NextCenters, 1)) {
-		t.Fatalf("epoch %d, partition %d, column %d: other owners than the layouts'", i, p, c)
+		t.Fatalf("epoch %d, partition %d, group %d: owners differ from the layouts'", i, p, c)
 	}
 }
 
@@ -198,12 +198,12 @@ func TestFollowsWithDedicatedGroups(t *testing.T) {
 			e.dedicatedGroups = e.dedicatedGroups[:len(e.dedicatedGroups)-1]
 			if err := h[i].Follows(&e); !errors.Is(err, ErrInvalidTransition) &&
 				(!next.Joint() || len(h[i].dedicatedGroups) == len(next.dedicatedGroups)) {
-				t.Fatalf("epoch %d without the column of a bucket: %v", next.Number, err)
+				t.Fatalf("epoch %d without a bucket's dedicated group: %v", next.Number, err)
 			}
 		}
 	}
 	if forged < 300 {
-		t.Fatalf("%d forged: the histories have become too tame", forged)
+		t.Fatalf("%d forged: too few for adequate coverage", forged)
 	}
 }
 
@@ -217,18 +217,18 @@ func TestResizeRejectsInvalid(t *testing.T) {
 	h.begin(plan(4, 1), Resize{Bucket: 9, Made: 3, To: 5})
 	h.end(true)
 	for name, resizes := range map[string][]Resize{
-		"no bucket":            {{Bucket: 0, Made: 3, To: 5}},
-		"the N that it has":    {{Bucket: 8, Made: 3, To: 3}},
-		"the N that it has by": {{Bucket: 9, Made: 3, To: 5}},
-		"made with another N":  {{Bucket: 9, Made: 5, To: 3}},
-		"made with none":       {{Bucket: 8, Made: 0, To: 3}},
-		"made with too many":   {{Bucket: 8, Made: 8, To: 3}},
-		"no replicas":          {{Bucket: 8, Made: 3, To: 0}},
-		"too many replicas":    {{Bucket: 8, Made: 3, To: 8}},
-		"fewer by datacenter":  {{Bucket: 8, Made: 3, To: 3, Centers: Centers{"a": 1, "b": 1}}},
-		"none in a datacenter": {{Bucket: 8, Made: 3, To: 2, Centers: Centers{"a": 2, "b": 0}}},
-		"no datacenter":        {{Bucket: 8, Made: 3, To: 2, Centers: Centers{}}},
-		"twice":                {{Bucket: 8, Made: 3, To: 4}, {Bucket: 8, Made: 3, To: 5}},
+		"no bucket":                  {{Bucket: 0, Made: 3, To: 5}},
+		"unchanged N":                {{Bucket: 8, Made: 3, To: 3}},
+		"unchanged N after a resize": {{Bucket: 9, Made: 3, To: 5}},
+		"wrong original N":           {{Bucket: 9, Made: 5, To: 3}},
+		"original N is zero":         {{Bucket: 8, Made: 0, To: 3}},
+		"original N too large":       {{Bucket: 8, Made: 8, To: 3}},
+		"no replicas":                {{Bucket: 8, Made: 3, To: 0}},
+		"too many replicas":          {{Bucket: 8, Made: 3, To: 8}},
+		"counts sum to less than N":  {{Bucket: 8, Made: 3, To: 3, Centers: Centers{"a": 1, "b": 1}}},
+		"none in a datacenter":       {{Bucket: 8, Made: 3, To: 2, Centers: Centers{"a": 2, "b": 0}}},
+		"no datacenter":              {{Bucket: 8, Made: 3, To: 2, Centers: Centers{}}},
+		"twice":                      {{Bucket: 8, Made: 3, To: 4}, {Bucket: 8, Made: 3, To: 5}},
 	} {
 		if e, err := h.last().Begin(plan(4, 2), resizes...); e != nil || !errors.Is(err, ErrInvalidTransition) {
 			t.Errorf("%s: %v, %v", name, e, err)
@@ -239,7 +239,7 @@ func TestResizeRejectsInvalid(t *testing.T) {
 		many[i] = Resize{Bucket: uint64(100 + i), Made: 3, To: 2}
 	}
 	if _, err := h.last().Begin(plan(4, 2), many...); !errors.Is(err, ErrInvalidTransition) {
-		t.Errorf("%d columns of single buckets: %v", 1+len(many), err)
+		t.Errorf("%d dedicated groups: %v", 1+len(many), err)
 	}
 	h.begin(plan(4, 2), many[1:]...)
 	h.end(true)
@@ -263,7 +263,7 @@ func TestResizeMovesEverything(t *testing.T) {
 	j := h.last()
 	c := j.Column(9, 3)
 	if c != MaxReplicas+1 || j.Column(9, c) != c || j.Column(8, 3) != 3 || j.Replicas(c) != 3 || j.NextReplicas(c) != 5 {
-		t.Errorf("column %d: N=%d, then %d", c, j.Replicas(c), j.NextReplicas(c))
+		t.Errorf("group %d: N=%d, then %d", c, j.Replicas(c), j.NextReplicas(c))
 	}
 	for p := range 4 {
 		if !j.Moves(p, c) || j.Moves(p, 3) || j.Moves(p, 5) {
@@ -275,18 +275,18 @@ func TestResizeMovesEverything(t *testing.T) {
 				want = Stale
 			}
 			if got := j.Fence(0, p, n); got != want {
-				t.Errorf("partition %d, column %d: %v, want %v", p, n, got, want)
+				t.Errorf("partition %d, group %d: %v, want %v", p, n, got, want)
 			}
 			if n == 3 {
 				want = Stale
 			}
 			first, last := j.PartitionRange(p)
 			if got := j.FenceRange(0, first, last, n); got != want {
-				t.Errorf("a pull of partition %d, column %d: %v, want %v", p, n, got, want)
+				t.Errorf("a pull of partition %d, group %d: %v, want %v", p, n, got, want)
 			}
 		}
 		if got := j.FenceBucket(1, p, 9, 3); got != Stale {
-			t.Errorf("partition %d: planned with the column that the bucket had: %v", p, got)
+			t.Errorf("partition %d: request for the bucket's former group: %v", p, got)
 		}
 		if got := j.FenceBucket(1, p, 9, c); got != Serve {
 			t.Errorf("partition %d: %v", p, got)

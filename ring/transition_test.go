@@ -29,7 +29,7 @@ func TestTransitionsAgainstOracle(t *testing.T) {
 		}
 	}
 	if split < 15 || aborted < 15 {
-		t.Fatalf("%d changes of granularity and %d aborts: the histories have become too tame", split, aborted)
+		t.Fatalf("%d partition count changes and %d aborts: too few for adequate coverage", split, aborted)
 	}
 }
 
@@ -59,7 +59,7 @@ func checkCell(t *testing.T, o *oracle, i, c int) {
 		base := e.Base
 		if !slices.Equal(e.Owners(p, n), base.Owners(base.PartitionOf(cellToken(c)), n)) ||
 			!slices.Equal(e.NextOwners(p, n), e.partitioningLayout().Owners(p, n)) {
-			t.Fatalf("epoch %d, partition %d of %d, N=%d: other owners than the layouts'", i, p, e.Partitions(), n)
+			t.Fatalf("epoch %d, partition %d of %d, N=%d: owners differ from the layouts'", i, p, e.Partitions(), n)
 		}
 	}
 }
@@ -234,7 +234,7 @@ func TestInvalidTransitionsAreRejected(t *testing.T) {
 		"begin the layout itself": begin(stable, stable.Base),
 	} {
 		if e, err := f(); e != nil || !errors.Is(err, ErrInvalidTransition) {
-			t.Errorf("%s: %v, %v, want ErrSuccession", name, e, err)
+			t.Errorf("%s: %v, %v, want ErrInvalidTransition", name, e, err)
 		}
 	}
 	if err := last.Follows(Genesis(stable.Base)); !errors.Is(err, ErrInvalidTransition) {
@@ -308,7 +308,7 @@ func TestEncodingOfSplits(t *testing.T) {
 			if got.Partitions() != e.Partitions() || !got.Base.Equal(e.Base) || got.Joint() != e.Joint() || got.Joint() && !got.Next.Equal(e.Next) ||
 				!slices.Equal(got.lastChanged.clone(cells), e.lastChanged.clone(cells)) || !slices.Equal(got.origin.clone(cells), e.origin.clone(cells)) ||
 				!slices.Equal(got.nextOrigin.clone(cells), e.nextOrigin.clone(cells)) {
-				t.Fatalf("epoch %d is another one", e.Number)
+				t.Fatalf("epoch %d changed in the round trip", e.Number)
 			}
 			if !bytes.Equal(AppendEpoch(nil, got), b) {
 				t.Fatalf("epoch %d has two encodings", e.Number)

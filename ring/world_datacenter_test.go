@@ -104,7 +104,7 @@ func TestMultiDCRebalancesLoseNoWrites(t *testing.T) {
 	}
 	t.Logf("%d commits, %d reads", commits, reads)
 	if commits < 500 || reads < 2500 {
-		t.Fatalf("%d commits and %d reads: the worlds have become too tame", commits, reads)
+		t.Fatalf("%d commits and %d reads: too few for adequate coverage", commits, reads)
 	}
 }
 
@@ -112,9 +112,9 @@ func TestMultiDCRebalancesLoseNoWrites(t *testing.T) {
 // because a majority of all owners need not include a majority of each datacenter.
 func TestDatacenterRulesAreNeeded(t *testing.T) {
 	for name, off := range map[string]disabledRules{
-		"majorities of all owners":    {globalMajority: true},
-		"commit with nobody complete": {commitIncomplete: true},
-		"one source is enough":        {oneSource: true},
+		"majorities of all owners":          {globalMajority: true},
+		"commit before streaming completes": {commitIncomplete: true},
+		"one source is enough":              {oneSource: true},
 	} {
 		t.Run(name, func(t *testing.T) {
 			for seed := range uint64(300) {
@@ -124,7 +124,7 @@ func TestDatacenterRulesAreNeeded(t *testing.T) {
 					return
 				}
 			}
-			t.Error("nothing is broken without it")
+			t.Error("disabling the rule violated no invariant")
 		})
 	}
 }

@@ -79,9 +79,9 @@ func TestResizesLoseNoWrites(t *testing.T) {
 			}
 		}
 	}
-	t.Logf("%d commits, %d of another N, %d reads", commits, resized, reads)
+	t.Logf("%d commits, %d resizes, %d reads", commits, resized, reads)
 	if commits < 1000 || resized < 150 || reads < 5000 {
-		t.Fatalf("%d commits, %d of another N, and %d reads: the worlds have become too tame", commits, resized, reads)
+		t.Fatalf("%d commits, %d resizes, and %d reads: too few for adequate coverage", commits, resized, reads)
 	}
 }
 
@@ -118,9 +118,9 @@ func TestDatacenterResizesLoseNoWrites(t *testing.T) {
 			}
 		}
 	}
-	t.Logf("%d commits, %d of other datacenters, %d reads", commits, named, reads)
+	t.Logf("%d commits, %d per-datacenter resizes, %d reads", commits, named, reads)
 	if commits < 500 || named < 100 || reads < 2500 {
-		t.Fatalf("%d commits, %d of other datacenters, and %d reads: the worlds have become too tame", commits, named, reads)
+		t.Fatalf("%d commits, %d per-datacenter resizes, and %d reads: too few for adequate coverage", commits, named, reads)
 	}
 }
 
@@ -128,10 +128,10 @@ func TestDatacenterResizesLoseNoWrites(t *testing.T) {
 // when per-datacenter replica counts change.
 func TestDatacenterResizeRulesAreNeeded(t *testing.T) {
 	for name, off := range map[string]disabledRules{
-		"replicas serve what was planned with the old column": {staleGroup: true},
-		"both layouts' quorums go by the old N":               {oldSize: true},
-		"commit with nobody complete":                         {commitIncomplete: true},
-		"one source is enough":                                {oneSource: true},
+		"replicas serve requests for the old group": {staleGroup: true},
+		"both layouts' quorums use the old N":       {oldSize: true},
+		"commit before streaming completes":         {commitIncomplete: true},
+		"one source is enough":                      {oneSource: true},
 	} {
 		t.Run(name, func(t *testing.T) {
 			for seed := range uint64(3000) {
@@ -141,7 +141,7 @@ func TestDatacenterResizeRulesAreNeeded(t *testing.T) {
 					return
 				}
 			}
-			t.Error("nothing is broken without it")
+			t.Error("disabling the rule violated no invariant")
 		})
 	}
 }
@@ -151,8 +151,8 @@ func TestEveryResizeRuleIsNeeded(t *testing.T) {
 	for name, c := range map[string]struct {
 		off disabledRules
 	}{
-		"replicas serve what was planned with the old column": {off: disabledRules{staleGroup: true}},
-		"both layouts' quorums go by the old N":               {off: disabledRules{oldSize: true}},
+		"replicas serve requests for the old group": {off: disabledRules{staleGroup: true}},
+		"both layouts' quorums use the old N":       {off: disabledRules{oldSize: true}},
 	} {
 		t.Run(name, func(t *testing.T) {
 			for seed := range uint64(3000) {
@@ -162,7 +162,7 @@ func TestEveryResizeRuleIsNeeded(t *testing.T) {
 					return
 				}
 			}
-			t.Error("nothing is broken without it")
+			t.Error("disabling the rule violated no invariant")
 		})
 	}
 }
@@ -213,7 +213,7 @@ func TestStreamAfterBucketLeftGroup(t *testing.T) {
 		at(4, 0, 1, 2, 3)
 		w.drop(2, 0)
 		if (w.violation != "") != off {
-			t.Errorf("pulls for a column that a bucket has left are answered: %v, and %q", off, w.violation)
+			t.Errorf("stale streams allowed: %v, violation: %q", off, w.violation)
 		}
 	}
 }

@@ -230,7 +230,7 @@ func (w *world) deliver(at, i int) {
 	default:
 		w.reads++
 		if op.want&^op.seen != 0 {
-			w.violation = fmt.Sprintf("a read of register %d at epoch %d misses what was acknowledged, or shown", op.register, op.epoch)
+			w.violation = fmt.Sprintf("a read of register %d at epoch %d misses an acknowledged or previously read write", op.register, op.epoch)
 		}
 		if 2*resolveLevel(w.q.R, n[0]) > n[0] && 2*resolveLevel(w.q.R, n[1]) > n[1] || IsPerDatacenter(w.q.R) && w.q.R != LocalOne { // otherwise reads are not monotonic, even without a rebalance
 			w.observed[w.datacenterIndex(op.coordinatorIndex)][op.register] |= op.seen

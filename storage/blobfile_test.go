@@ -66,12 +66,12 @@ func TestDamagedBlob(t *testing.T) {
 		"index":            flip(func(size int) int { return size - blobFooterSize - 10 }),
 		"footer":           flip(func(size int) int { return size - 20 }),
 		"checksum":         flip(func(size int) int { return size - blobFooterSize }),
-		"cut in a block":   func(b []byte) []byte { return b[:len(b)/2] },
-		"cut in a footer":  func(b []byte) []byte { return b[:len(b)-1] },
-		"nearly nothing":   func(b []byte) []byte { return b[:10] },
-		"nothing":          func([]byte) []byte { return nil },
+		"truncated block":  func(b []byte) []byte { return b[:len(b)/2] },
+		"truncated footer": func(b []byte) []byte { return b[:len(b)-1] },
+		"nearly empty":     func(b []byte) []byte { return b[:10] },
+		"empty":            func([]byte) []byte { return nil },
 		"zeros at the end": func(b []byte) []byte { clear(b[len(b)-blobFooterSize:]); return b },
-		"gone":             nil,
+		"missing":          nil,
 	}
 	readers := map[string]func(s *testStore) error{
 		"get": func(s *testStore) error {
@@ -111,7 +111,7 @@ func TestDamagedBlob(t *testing.T) {
 				if err == nil {
 					err = read(s)
 					if s.Err() == nil {
-						t.Error("the store goes on")
+						t.Error("the store did not fail")
 					}
 					if err := s.Close(); !errors.Is(err, ErrFailed) {
 						t.Errorf("close: %v", err)

@@ -28,7 +28,7 @@ func (s *testStore) checkCache(t testing.TB) (shown int) {
 	for i := range s.engine.cache.shards {
 		sh := &s.engine.cache.shards[i]
 		if sh.seqlock%2 != 0 {
-			t.Errorf("shard %d: version %d, though nobody writes", i, sh.seqlock)
+			t.Errorf("shard %d: seqlock %d is odd with no write in flight", i, sh.seqlock)
 		}
 		shown += sh.count
 		size += sh.bytes
@@ -49,7 +49,7 @@ func (s *testStore) checkCache(t testing.TB) (shown int) {
 			value, err := s.engine.read(k.key())
 			must(t, err)
 			if k.hasRecord() && !bytes.Equal(value, k.value()) {
-				t.Errorf("key %x: the cache shows %d bytes that the database doesn't have", k.key(), len(k.value()))
+				t.Errorf("key %x: the %d cached bytes differ from the database", k.key(), len(k.value()))
 			}
 			if r, err := decodeRecord(k.key(), value); err != nil || r.state.Digest() != k.digest {
 				t.Errorf("key %x: digest %v kept, record %+v, %v", k.key(), k.digest, r, err)
@@ -60,12 +60,12 @@ func (s *testStore) checkCache(t testing.TB) (shown int) {
 				len(sh.slots))
 		}
 		if counted != sh.bytes || counted > s.engine.cache.shardCapacityBytes {
-			t.Errorf("shard %d: %d bytes there, %d counted, %d allowed", i, counted, sh.bytes,
+			t.Errorf("shard %d: %d bytes stored, %d accounted, %d allowed", i, counted, sh.bytes,
 				s.engine.cache.shardCapacityBytes)
 		}
 	}
 	if have := s.engine.cache.bytes.Load(); have != size {
-		t.Errorf("%d bytes counted, %d there", have, size)
+		t.Errorf("%d bytes accounted, %d stored", have, size)
 	}
 	return shown
 }
@@ -79,7 +79,7 @@ func TestCacheMatchesDatabase(t *testing.T) {
 	before := s.engine.cache.hits.Load()
 	wantValues(t, s.get(t, k), "one")
 	if s.engine.cache.hits.Load() == before {
-		t.Error("what was written last was looked up in the database")
+		t.Error("reading the last write missed the cache")
 	}
 	s.overwrite(t, k, "two")
 	wantValues(t, s.get(t, k), "two")
@@ -91,7 +91,7 @@ func TestCacheMatchesDatabase(t *testing.T) {
 	hints := s.hints(t, node(1))
 	if settled, err := s.AckHint(context.Background(), hints[0], s.get(t, k).Digest(), true); err != nil ||
 		!settled {
-		t.Fatalf("settled %v: %v", settled, err)
+		t.Fatalf("AckHint = %v, %v", settled, err)
 	}
 	wantValues(t, s.get(t, k), "")
 	s.put(t, k, s.write("four"))
@@ -132,7 +132,7 @@ func TestCacheOfDigests(t *testing.T) {
 		t.Errorf("digest %v, %v, not %v", got, ok, digest)
 	}
 	if state, _, _, ok := s.GetCached(k, false); ok {
-		t.Errorf("the cache shows %+v of which it has only the digest", state)
+		t.Errorf("a digest-only entry returned state %+v", state)
 	}
 	if state := s.get(t, k); len(state.Versions) != 1 || len(state.Versions[0].Value) != 1000 ||
 		state.Digest() != digest {
@@ -140,7 +140,7 @@ func TestCacheOfDigests(t *testing.T) {
 	}
 	s.engine.cache.put(stripe, s.engine.cache.shards[stripe].seqlock, newCacheEntry(dbKey, nil, digest)) // a late insert by an earlier digest read
 	if _, _, _, ok := s.GetCached(k, false); !ok {
-		t.Error("the digest has taken the item's place")
+		t.Error("a digest-only entry replaced the full record")
 	}
 	s.checkCache(t)
 }
@@ -155,13 +155,13 @@ func TestCacheBound(t *testing.T) {
 		}
 	}
 	if shown := s.checkCache(t); shown < 500 {
-		t.Errorf("%d items shown", shown)
+		t.Errorf("only %d items are cached", shown)
 	}
 	big := key("big", "")
 	s.put(t, big, causal.Write{Value: make([]byte, 4<<10)})
 	s.get(t, big)
 	if _, _, found := s.engine.cache.get(stripeIndex(big.Token), AppendKey(nil, big), true); found {
-		t.Error("an item as large as many others together is in it")
+		t.Error("an oversized item was cached")
 	}
 }
 
@@ -211,7 +211,7 @@ func TestCacheWithConcurrentWriters(t *testing.T) {
 				before := floor[i].Load()
 				state, _, _, err := s.StartGet(keys[i], 0)
 				if got := newest(state); err != nil || got < before {
-					t.Errorf("item %d: read %d after %d was there: %v", i, got, before, err)
+					t.Errorf("item %d: read %d after %d was visible: %v", i, got, before, err)
 					return
 				}
 				for { // later reads must be at least as new as this one
@@ -232,7 +232,7 @@ func TestCacheWithConcurrentWriters(t *testing.T) {
 	readers.Wait()
 	s.checkCache(t)
 	if s.engine.cache.hits.Load() == 0 || s.engine.cache.misses.Load() == 0 {
-		t.Errorf("%d hits, %d misses: not what this test is for", s.engine.cache.hits.Load(),
+		t.Errorf("%d hits, %d misses, want some of each", s.engine.cache.hits.Load(),
 			s.engine.cache.misses.Load())
 	}
 }
@@ -276,16 +276,16 @@ func TestCacheNotFilledDuringWrite(t *testing.T) {
 	fails := errors.New("no")
 	err := s.engine.applyAndPublish(b, func() error {
 		if shown() {
-			t.Error("shown while it changes")
+			t.Error("the item stayed cached during the write")
 		}
 		wantValues(t, s.get(t, k), "old")
 		if shown() {
-			t.Error("brought in while it changes")
+			t.Error("a read filled the cache during the write")
 		}
 		return fails
 	})
 	if !errors.Is(err, fails) || shown() {
-		t.Errorf("%v; shown after a failure: %v", err, shown())
+		t.Errorf("%v; cached after a failed write: %v", err, shown())
 	}
 	must(t, b.Close())
 	s.checkCache(t)
@@ -297,16 +297,16 @@ func TestCacheKeepsRecentlyUsed(t *testing.T) {
 	for i := range 100 {
 		c.put(0, 0, newCacheEntry([]byte{byte(i)}, nil, causal.Digest{}))
 		if _, _, found := c.get(0, []byte{0}, true); !found {
-			t.Fatalf("the first is gone after %d others, though it was used each time", i)
+			t.Fatalf("the most frequently used entry was evicted after %d inserts", i)
 		}
 	}
 	for i := range 100 {
 		if _, _, found := c.get(0, []byte{byte(i)}, true); found != (i == 0 || i >= 93) {
-			t.Errorf("entry %d is there: %v", i, found)
+			t.Errorf("entry %d cached: %v", i, found)
 		}
 	}
 	if n := len(c.shards[0].slots); n > 10 {
-		t.Errorf("%d slots for 8 entries: those that are free are not used again", n)
+		t.Errorf("%d slots for 8 entries: free slots are not reused", n)
 	}
 }
 
@@ -325,7 +325,7 @@ func TestCacheEviction(t *testing.T) {
 	has(1, false)
 	put(8) // triggers eviction
 	if !has(1, false) || !has(8, false) {
-		t.Error("what was read, or has just come, is gone")
+		t.Error("a recently read or inserted item was evicted")
 	}
 	items, digests := 0, 0
 	for i := range 9 {
@@ -359,7 +359,7 @@ func TestCacheDropsSmallItems(t *testing.T) {
 		}
 	}
 	if sh.count != 8 {
-		t.Errorf("%d items are kept where 8 have room", sh.count)
+		t.Errorf("%d items are cached, want 8", sh.count)
 	}
 }
 
@@ -372,7 +372,7 @@ func TestCacheCollision(t *testing.T) {
 	*sh.chainHead(maphash.Bytes(c.seed, []byte("a"))), *sh.chainHead(hash) = 0, 1 // simulate a hash collision
 	sh.slots[1].hash = hash
 	if k, _, found := c.get(0, []byte("b"), false); found {
-		t.Fatalf("b is shown %q", k.value())
+		t.Fatalf("lookup of b returned %q", k.value())
 	}
 	c.put(0, 0, newCacheEntry([]byte("b"), []byte("of b"), causal.Digest{2}))
 	k, _, found := c.get(0, []byte("b"), false)
@@ -436,7 +436,7 @@ func TestBackgroundMergeIsNotCached(t *testing.T) {
 	}
 	wantValues(t, s.get(t, merges[1].Key), "moved")
 	if shown := s.checkCache(t); shown != 2 {
-		t.Errorf("%d items are cached when one of those that were moved was read", shown)
+		t.Errorf("%d items are cached after reading a background-merged item, want 2", shown)
 	}
 }
 

@@ -37,7 +37,7 @@ func TestAcknowledgedIsDurable(t *testing.T) {
 				}
 			}
 		},
-		"adopt": func(t *testing.T, s *testStore) func(t *testing.T, s *testStore) {
+		"bind to cluster": func(t *testing.T, s *testStore) func(t *testing.T, s *testStore) {
 			must(t, s.BindToCluster(node(3), "birds"))
 			return func(t *testing.T, s *testStore) {
 				if id := s.Identity(); id.ClusterID != node(3) || id.Cluster != "birds" {
@@ -59,7 +59,7 @@ func TestAcknowledgedIsDurable(t *testing.T) {
 			_, _, err := s.Put(ctx, PutRequest{Key: k, Write: w})
 			must(t, err)
 			if r := s.put(t, k, w); !r.AlreadyApplied {
-				t.Fatal("not repeated")
+				t.Fatal("the retry was not recognized")
 			}
 			return func(t *testing.T, s *testStore) { wantValues(t, s.get(t, k), "x") }
 		},
@@ -73,7 +73,7 @@ func TestAcknowledgedIsDurable(t *testing.T) {
 			s.merge(t, MergeRequest{Key: k, State: state, Sync: true})
 			return func(t *testing.T, s *testStore) { wantValues(t, s.get(t, k), "x") }
 		},
-		"owe": func(t *testing.T, s *testStore) func(t *testing.T, s *testStore) {
+		"add hint": func(t *testing.T, s *testStore) func(t *testing.T, s *testStore) {
 			_, _, err := s.Put(ctx, PutRequest{Key: k, Write: s.write("x")})
 			must(t, err)
 			must(t, s.HintStore().Add(ctx, k, node(1), 1))
@@ -84,14 +84,14 @@ func TestAcknowledgedIsDurable(t *testing.T) {
 				}
 			}
 		},
-		"settle": func(t *testing.T, s *testStore) func(t *testing.T, s *testStore) {
+		"ack hint": func(t *testing.T, s *testStore) func(t *testing.T, s *testStore) {
 			s.put(t, k, s.write("x"), node(1))
 			if !s.mustAck(t, s.hints(t, node(1))[0], s.get(t, k).Digest(), true) {
-				t.Fatal("not settled")
+				t.Fatal("the hint was not deleted")
 			}
 			return func(t *testing.T, s *testStore) {
 				if len(s.hints(t, node(1))) != 0 || len(s.get(t, k).Versions) != 0 {
-					t.Error("the settled hint is back")
+					t.Error("the delivered hint or its item reappeared")
 				}
 			}
 		},
@@ -160,11 +160,11 @@ func TestCrashDuringFirstOpen(t *testing.T) {
 		for i, m := range moments {
 			re, err := tryOpen(m.fs)
 			if err != nil {
-				t.Fatalf("moment %d of %d: %v", i, len(moments), err)
+				t.Fatalf("crash %d of %d: %v", i, len(moments), err)
 			}
 			id := re.Identity()
 			if m.id != (NodeID{}) && id.NodeID != m.id || m.adopted && id.ClusterID != node(3) {
-				t.Fatalf("moment %d of %d: %+v", i, len(moments), id)
+				t.Fatalf("crash %d of %d: %+v", i, len(moments), id)
 			}
 			mustClose(t, re)
 		}

@@ -34,7 +34,7 @@ func (s *testStore) wantQuarantined(t testing.TB, want ...Key) {
 	must(t, err)
 	same := func(a, b Key) bool { return bytes.Equal(AppendKey(nil, a), AppendKey(nil, b)) }
 	if !slices.EqualFunc(got, want, same) {
-		t.Fatalf("damaged are %v, want %v", got, want)
+		t.Fatalf("quarantined keys are %v, want %v", got, want)
 	}
 }
 
@@ -48,7 +48,7 @@ func (s *testStore) wantCorruptRecordErrors(t testing.TB, k Key) {
 	_, _, rangeErr := s.Range(ctx, RangeRequest{Bucket: k.Bucket})
 	_, _, putErr := s.Put(ctx, PutRequest{Key: k, Write: s.write("z")})
 	for what, err := range map[string]error{
-		"get": getErr, "digest": digestErr, "range": rangeErr, "put": putErr, "owe": s.HintStore().Add(ctx, k, node(1),
+		"get": getErr, "digest": digestErr, "range": rangeErr, "put": putErr, "add hint": s.HintStore().Add(ctx, k, node(1),
 			1),
 	} {
 		var corrupt *CorruptRecordError
@@ -82,11 +82,11 @@ func openWithQuarantinedItem(t *testing.T, fs vfs.FS) (*testStore, Key, []byte) 
 	bad, err := s.engine.read(AppendKey(nil, k))
 	must(t, err)
 	if _, err := s.Get(context.Background(), k); err == nil {
-		t.Fatal("the damage is not seen")
+		t.Fatal("the corruption was not detected")
 	}
 	<-s.Quarantine().CorruptionDetected()
 	if n := s.quarantineCorrupt(t); n != 1 {
-		t.Fatalf("%d records set aside", n)
+		t.Fatalf("%d records quarantined", n)
 	}
 	return s, k, bad
 }
@@ -116,7 +116,7 @@ func TestDamagedRecord(t *testing.T) {
 			t.Errorf("the quarantine has %x", kept)
 		}
 		if len(s.Quarantine().TakeCorruptKeys()) != 0 {
-			t.Error("what was set aside is noticed again")
+			t.Error("a quarantined record was reported as corrupt again")
 		}
 	}
 	check(t, s)
@@ -126,11 +126,11 @@ func TestDamagedRecord(t *testing.T) {
 	check(t, s)
 	afterCrash(t, fs, check)
 	if again, err := s.Quarantine().Isolate(context.Background(), AppendKey(nil, k)); err != nil || again {
-		t.Errorf("set aside again: %v, %v", again, err)
+		t.Errorf("quarantined again: %v, %v", again, err)
 	}
 	mended, err := s.Quarantine().Repair(context.Background(), RepairRequest{Key: k, State: s.remoteState(t, "fetched")})
 	if err != nil || !mended {
-		t.Fatalf("mended %v, %v", mended, err)
+		t.Fatalf("repaired %v, %v", mended, err)
 	}
 	sound := func(t *testing.T, s *testStore) {
 		t.Helper()
@@ -143,7 +143,7 @@ func TestDamagedRecord(t *testing.T) {
 	afterCrash(t, fs, sound)
 	if mended, err := s.Quarantine().Repair(context.Background(),
 		RepairRequest{Key: k, State: s.remoteState(t, "late")}); err != nil || mended {
-		t.Errorf("a sound item was mended: %v, %v", mended, err)
+		t.Errorf("an intact item was repaired: %v, %v", mended, err)
 	}
 	s.put(t, k, s.write("new"))
 	wantValues(t, s.get(t, k), "merged,fetched,new")
@@ -168,7 +168,7 @@ func TestRepairRequiresQuarantine(t *testing.T) {
 		t.Errorf("got %v", err)
 	}
 	if n := s.quarantineCorrupt(t); n != 1 {
-		t.Errorf("%d set aside", n)
+		t.Errorf("%d quarantined", n)
 	}
 }
 
@@ -185,7 +185,7 @@ func TestRepairRemoves(t *testing.T) {
 			mend := m(s)
 			mend.Key = k
 			if mended, err := s.Quarantine().Repair(context.Background(), mend); err != nil || !mended {
-				t.Fatalf("mended %v, %v", mended, err)
+				t.Fatalf("repaired %v, %v", mended, err)
 			}
 			if n := len(s.get(t, k).Versions); n != 0 {
 				t.Errorf("%d versions", n)
@@ -209,24 +209,24 @@ func TestHintsOfQuarantinedRecord(t *testing.T) {
 	must(t, s.FaultInjector().InjectCorruption(ctx, k))
 	_, err := s.Get(ctx, k)
 	if s.quarantineCorrupt(t); err == nil {
-		t.Fatal("the damage is not seen")
+		t.Fatal("the corruption was not detected")
 	}
 	state := s.remoteState(t, "merged")
 	s.merge(t, MergeRequest{Key: k, State: state, FallbackFor: node(2), Sync: true})
 	old, fresh := s.hints(t, node(1))[0], s.hints(t, node(2))[0]
 	var corrupt *CorruptRecordError
 	if _, _, err := s.HintStore().ItemState(ctx, old); !errors.As(err, &corrupt) {
-		t.Errorf("the hint of before: %v", err)
+		t.Errorf("hint created before the quarantine: %v", err)
 	}
 	if ok, err := s.AckHint(ctx, old, state.Digest(), true); ok || !errors.As(err, &corrupt) {
-		t.Errorf("the hint of before is settled: %v, %v", ok, err)
+		t.Errorf("ack of the hint created before the quarantine: %v, %v", ok, err)
 	}
 	got, owed, err := s.HintStore().ItemState(ctx, fresh)
 	if err != nil || !owed || got.Digest() != state.Digest() {
-		t.Fatalf("the hint of since: %v, %v, %v", got, owed, err)
+		t.Fatalf("hint created after the quarantine: %v, %v, %v", got, owed, err)
 	}
 	if ok, err := s.AckHint(ctx, fresh, state.Digest(), true); !ok || err != nil {
-		t.Errorf("the hint of since is not settled: %v", err)
+		t.Errorf("the hint created after the quarantine was not deleted: %v", err)
 	}
 	s.wantCorruptRecordErrors(t, k)
 	s.wantQuarantined(t, k)
@@ -234,10 +234,10 @@ func TestHintsOfQuarantinedRecord(t *testing.T) {
 		t.Fatal(ok, err)
 	}
 	if _, owed, err := s.HintStore().ItemState(ctx, old); owed || err != nil {
-		t.Errorf("after it was mended: %v, %v", owed, err)
+		t.Errorf("after it was repaired: %v, %v", owed, err)
 	}
 	if ok, err := s.AckHint(ctx, old, state.Digest(), true); !ok || err != nil {
-		t.Errorf("after it was mended: %v, %v", ok, err)
+		t.Errorf("after it was repaired: %v, %v", ok, err)
 	}
 	if stats := s.HintStore().Stats(); len(stats) != 0 {
 		t.Errorf("hints left: %+v", stats)
@@ -345,7 +345,7 @@ func TestCorruptKeyLimitAndListPaging(t *testing.T) {
 		s.engine.corruptKeys.add(fmt.Append(nil, i))
 	}
 	if n := len(s.Quarantine().TakeCorruptKeys()); n != maxCorruptKeys {
-		t.Errorf("%d noticed", n)
+		t.Errorf("%d corrupt keys recorded", n)
 	}
 	for i := range 5 {
 		k := sameLeaf("p", i)
@@ -407,7 +407,7 @@ func TestScrub(t *testing.T) {
 			}
 		}
 		if steps > 2*LeafCount {
-			t.Fatal("no end")
+			t.Fatal("the scrub did not finish")
 		}
 	}
 	// Besides the miscounted leaf, the leaves of the two corrupt items are also incorrect.
@@ -417,7 +417,7 @@ func TestScrub(t *testing.T) {
 	s.quarantineCorrupt(t)
 	found, _, _, err := s.MerkleTrees().Scrub(ctx, ScrubPosition{Bucket: 38}, noDelay)
 	if err != nil || found != (RecountStats{}) {
-		t.Errorf("behind the last bucket: %+v, %v", found, err)
+		t.Errorf("after the last bucket: %+v, %v", found, err)
 	}
 }
 

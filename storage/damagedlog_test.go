@@ -196,7 +196,7 @@ func TestSyncLogAfterPowerLoss(t *testing.T) {
 		fs := cut()
 		rewrite(t, fs, lastLog(t, fs), func(b []byte) []byte { b[100<<10] ^= 1; return b })
 		if s, err := tryOpen(fs); err == nil {
-			t.Errorf("with %d%% of what was not synced: opened, although damaged far from the end", 25*percent)
+			t.Errorf("keeping %d%% of unsynced data: Open missed corruption early in the WAL", 25*percent)
 			mustClose(t, s)
 		}
 	}
@@ -234,7 +234,7 @@ func TestDamagedSyncLog(t *testing.T) {
 		wantItemsAfterOpen(t, fs, 10)
 		rewrite(t, fs, note, func(b []byte) []byte {
 			if files, err := decodeSyncLog(b); err != nil || len(files) == 0 {
-				t.Errorf("not written anew: %v, %v", files, err)
+				t.Errorf("the sync log was not rewritten: %v, %v", files, err)
 			}
 			return b
 		})

@@ -23,6 +23,6 @@ func TestDirectoryDeletedWhileOpen(t *testing.T) {
 	}
 	s.engine.checkDiskSpace()
 	if err := s.Err(); err == nil || !strings.Contains(err.Error(), "deleted or moved") {
-		t.Errorf("the store goes on: %v", err)
+		t.Errorf("the store did not report the moved directory: %v", err)
 	}
 }

@@ -53,7 +53,7 @@ func TestFailedFsync(t *testing.T) {
 	select {
 	case <-s.Failed():
 	default:
-		t.Fatal("not announced")
+		t.Fatal("the Failed channel was not closed")
 	}
 	f.on.Store(false) // the store stays failed even if the disk recovers
 	for i, err := range s.allOpErrors(context.Background()) {
@@ -244,7 +244,7 @@ func TestCorruptTable(t *testing.T) {
 		t.Fatalf("got %+v", state)
 	}
 	if s.Err() == nil {
-		t.Error("the store goes on")
+		t.Error("the store did not fail")
 	}
 }
 

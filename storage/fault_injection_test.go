@@ -51,7 +51,7 @@ func TestInjectCorruptionIf(t *testing.T) {
 		t.Errorf("%v, %v", done, err)
 	}
 	if _, err := s.Get(ctx, k); err == nil {
-		t.Error("the damage is not seen")
+		t.Error("the corruption was not detected")
 	}
 	if done, err := s.FaultInjector().InjectCorruptionIf(ctx, k, now); done || err != nil {
 		t.Errorf("an item that is damaged: %v, %v", done, err)

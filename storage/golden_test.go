@@ -32,15 +32,15 @@ func TestGolden(t *testing.T) {
 		"record": {appendRecord(nil, dbKey, &r), "010d133bfe00000000000000010000000000000002" +
 			"0109000000000000000000000000000009020000000000000003ac02" +
 			"0100010200000000000000020000000000000007010000000000000000000000000000000576616c7565"},
-		"damaged record": {appendRecord(nil, dbKey, &record{quarantined: true}),
+		"quarantined record": {appendRecord(nil, dbKey, &record{quarantined: true}),
 			"02858ce67b0000000000000000000000000000000000010000"},
-		"late record": {appendRecord(nil, dbKey, &late), "03267445db000000000000000000000000000000000001000111000000000000000200000000000000070000000000000003" +
+		"record stored without a vote": {appendRecord(nil, dbKey, &late), "03267445db000000000000000000000000000000000001000111000000000000000200000000000000070000000000000003" +
 			"000000000000000400000000000000000000000000000000000000000000000000"},
 		"promise": {appendPromise(nil, promiseKey(dbKey), causal.Ballot{Number: 5, Actor: 6}),
 			"01afe4943d00000000000000050000000000000006"},
 		"hint":  {hint, "680900000000000000000000000000000900000000000000030102030405060708f0f1f2f3f4f5f6f76100ff620001730001"},
 		"value": {appendHintValue(nil, hint, kindHintOnly, 300, 1000), "01644fa7e202ac02e807"},
-		"note": {appendSyncLog(nil, []appendOnlyFile{{kind: 'l', number: 12, size: 300, crc: 7}}),
+		"sync log": {appendSyncLog(nil, []appendOnlyFile{{kind: 'l', number: 12, size: 300, crc: 7}}),
 			"018a1bed996c000000000000000c000000000000012c00000007" + strings.Repeat("00", 15*syncLogEntrySize)},
 	} {
 		if got := hex.EncodeToString(c.got); got != c.want {

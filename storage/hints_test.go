@@ -26,7 +26,7 @@ func (s *testStore) mustAck(t testing.TB, h Hint, sent causal.Digest, drop bool)
 	t.Helper()
 	settled, err := s.AckHint(context.Background(), h, sent, drop)
 	if err != nil {
-		t.Fatalf("settle: %v", err)
+		t.Fatalf("ack: %v", err)
 	}
 	return settled
 }
@@ -47,7 +47,7 @@ func TestHintLifeCycle(t *testing.T) {
 	// If the item changes during handoff, the hint remains and keeps its position in the queue.
 	s.put(t, k, s.write("y"))
 	if s.mustAck(t, h, sent.Digest(), true) {
-		t.Fatal("settled with an older state")
+		t.Fatal("acknowledging an older state deleted the hint")
 	}
 	if now := s.hints(t, node(1)); len(now) != 1 || now[0].CreatedAt != h.CreatedAt ||
 		now[0].QuotaBytes <= h.QuotaBytes {
@@ -55,18 +55,18 @@ func TestHintLifeCycle(t *testing.T) {
 	}
 	now := s.get(t, k).Digest()
 	if !s.mustAck(t, h, now, true) || len(s.hints(t, node(1))) != 0 {
-		t.Fatal("not settled")
+		t.Fatal("the hint was not deleted")
 	}
 	// Another target still has a hint, so the record is kept despite DropIfHandedOff.
 	wantValues(t, s.get(t, k), "x,y")
 	if _, owes, _ := s.HintStore().ItemState(context.Background(), h); owes {
-		t.Error("a settled hint has a state")
+		t.Error("a deleted hint is still pending")
 	}
 	if !s.mustAck(t, h, causal.Digest{}, true) {
-		t.Error("a hint that is gone does not count as settled")
+		t.Error("acknowledging an already deleted hint failed")
 	}
 	if !s.mustAck(t, s.hints(t, node(2))[0], now, false) {
-		t.Fatal("not settled")
+		t.Fatal("the hint was not deleted")
 	}
 	wantValues(t, s.get(t, k), "x,y")
 	if stats := s.HintStore().Stats(); len(stats) != 0 {
@@ -80,7 +80,7 @@ func TestStoreHint(t *testing.T) {
 	ctx := context.Background()
 	must(t, s.HintStore().Add(ctx, k, node(1), 3))
 	if len(s.hints(t, node(1))) != 0 {
-		t.Fatal("an item that doesn't exist is owed")
+		t.Fatal("a hint was stored for a missing item")
 	}
 	s.put(t, k, s.write("x"))
 	must(t, s.HintStore().Add(ctx, k, node(1), 3))
@@ -93,7 +93,7 @@ func TestStoreHint(t *testing.T) {
 		t.Fatalf("got %+v", hints)
 	}
 	if !s.mustAck(t, hints[0], s.get(t, k).Digest(), false) {
-		t.Fatal("not settled")
+		t.Fatal("the hint was not deleted")
 	}
 	wantValues(t, s.get(t, k), "x,y")
 }
@@ -106,7 +106,7 @@ func TestPutStoresHintsBeyondBudget(t *testing.T) {
 	put := PutRequest{Key: k, Write: s.write("x"), Sync: true, HintTargets: []NodeID{node(1)}, Epoch: 5}
 	_, c, err := s.Put(context.Background(), put)
 	if err != nil || c.Wait(context.Background()) != nil {
-		t.Fatalf("a debt was refused: %v", err)
+		t.Fatalf("a put with a hint was rejected: %v", err)
 	}
 	if hints := s.hints(t, node(1)); len(hints) != 1 {
 		t.Fatalf("got %+v", hints)
@@ -161,7 +161,7 @@ func TestHintBudget(t *testing.T) {
 		t.Fatalf("got %v", err)
 	}
 	if len(s.get(t, key("3", "")).Versions) != 0 {
-		t.Error("a refused copy was kept")
+		t.Error("a rejected fallback copy was stored")
 	}
 	// Adding a sibling to an existing fallback copy also grows it, and is rejected too.
 	if err := merge("1", node(1)); !errors.As(err, &budget) {
@@ -182,7 +182,7 @@ func TestHintBudget(t *testing.T) {
 	// Released quota can be reused.
 	k := key("1", "")
 	if !s.mustAck(t, s.hints(t, node(1))[0], s.get(t, k).Digest(), true) {
-		t.Fatal("not settled")
+		t.Fatal("the hint was not deleted")
 	}
 	must(t, merge("3", node(1)))
 	s.checkHintUsage(t)
@@ -201,17 +201,17 @@ func (s *testStore) checkHintUsage(t testing.TB) {
 			must(t, err)
 			r, err := decodeRecord(k, value)
 			if _, owes := r.findTarget(h.Target); err != nil || !owes {
-				t.Errorf("hint %+v has no record behind it: %v", h, err)
+				t.Errorf("hint %+v has no matching record: %v", h, err)
 			}
 		}
 		if items != stat.Items || bytes != stat.Bytes {
-			t.Errorf("target %x: %d items, %d bytes; the ledger says %d and %d", stat.Target, items, bytes, stat.Items,
+			t.Errorf("target %x: %d items, %d bytes; the in-memory usage is %d and %d", stat.Target, items, bytes, stat.Items,
 				stat.Bytes)
 		}
 		total += bytes
 	}
 	if s.items.hintUsage.totalBytes != total {
-		t.Errorf("%d bytes in all; the ledger says %d", total, s.items.hintUsage.totalBytes)
+		t.Errorf("%d bytes in all; the in-memory usage is %d", total, s.items.hintUsage.totalBytes)
 	}
 }
 
@@ -267,10 +267,10 @@ func (s *testStore) ackSome(t testing.TB, r *rand.Rand, target NodeID) {
 	settled, errs := s.HintStore().Ack(context.Background(), batch)
 	for i, st := range batch {
 		if errs[i] != nil {
-			t.Fatalf("settle: %v", errs[i])
+			t.Fatalf("ack: %v", errs[i])
 		}
 		if _, owes, err := s.HintStore().ItemState(context.Background(), st.Hint); err != nil || owes == settled[i] {
-			t.Fatalf("settled %t, owes %t, %v", settled[i], owes, err)
+			t.Fatalf("deleted %t, pending %t, %v", settled[i], owes, err)
 		}
 	}
 }
@@ -344,7 +344,7 @@ func TestCorruptHint(t *testing.T) {
 	s.setRaw(t, nothing, appendHintValue(nil, nothing, kindFallbackCopy, 1, 500))
 	s.items.hintUsage.apply(hintUsageDelta{target: node(1), numHints: 1, bytes: 500})
 	if !s.mustAck(t, s.hints(t, node(1))[0], causal.Digest{}, true) || len(s.hints(t, node(1))) != 3 {
-		t.Error("not swept")
+		t.Error("the orphaned hint was not deleted")
 	}
 	s.checkHintUsage(t)
 }

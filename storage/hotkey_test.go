@@ -43,7 +43,7 @@ func TestEvictedRequestID(t *testing.T) {
 		before := s.get(t, k).Digest()
 		if _, _, err := s.Put(t.Context(), PutRequest{Key: k, Write: w}); !errors.Is(err, ErrRequestIDEvicted) ||
 			!errors.Is(err, ErrRequestIDTooOld) {
-			t.Errorf("%s: got %v, want ErrEvicted", when, err)
+			t.Errorf("%s: got %v, want ErrRequestIDEvicted", when, err)
 		}
 		if s.get(t, k).Digest() != before {
 			t.Errorf("%s: the item has changed", when)
@@ -83,7 +83,7 @@ func TestRequestLogIsBounded(t *testing.T) {
 	}
 	s.evictRequestIDs(t, k)
 	if got := s.requests.lookup(s.get(t, k), v.Dot.Actor, &first); got != causal.RequestEvicted {
-		t.Errorf("a request that left the log is recalled as %v, want Forgotten", got)
+		t.Errorf("lookup of an evicted request = %v, want RequestEvicted", got)
 	}
 	s.time.advance(2 * causal.RetryWindow)
 	s.overwrite(t, key("other", ""), "v")

@@ -64,12 +64,12 @@ func TestIngestMatchesMerge(t *testing.T) {
 		before func(t *testing.T, s *testStore, merges []MergeRequest) []MergeRequest
 		tables bool
 	}{
-		"nothing": {tables: true, before: func(_ *testing.T, _ *testStore, merges []MergeRequest) []MergeRequest { return merges }},
-		"some of it": {tables: true, before: func(t *testing.T, s *testStore, merges []MergeRequest) []MergeRequest {
+		"empty store": {tables: true, before: func(_ *testing.T, _ *testStore, merges []MergeRequest) []MergeRequest { return merges }},
+		"some items exist": {tables: true, before: func(t *testing.T, s *testStore, merges []MergeRequest) []MergeRequest {
 			must(t, errors.Join(s.Merge(ctx, merges[10:20])...))
 			return merges
 		}},
-		"all of it": {before: func(t *testing.T, s *testStore, merges []MergeRequest) []MergeRequest {
+		"all items exist": {before: func(t *testing.T, s *testStore, merges []MergeRequest) []MergeRequest {
 			must(t, errors.Join(s.Merge(ctx, merges)...))
 			return merges
 		}},
@@ -81,7 +81,7 @@ func TestIngestMatchesMerge(t *testing.T) {
 			}
 			return merges
 		}},
-		"newer ones": {tables: true, before: func(t *testing.T, s *testStore, merges []MergeRequest) []MergeRequest {
+		"newer versions": {tables: true, before: func(t *testing.T, s *testStore, merges []MergeRequest) []MergeRequest {
 			for _, m := range merges[:5] {
 				h := m.State.MaxHLC() + 1
 				m.State, _ = causal.Mint(causal.Siblings, m.State, 5, h,
@@ -90,15 +90,15 @@ func TestIngestMatchesMerge(t *testing.T) {
 			}
 			return merges
 		}},
-		"a damaged one": {before: func(t *testing.T, s *testStore, merges []MergeRequest) []MergeRequest {
+		"quarantined item": {before: func(t *testing.T, s *testStore, merges []MergeRequest) []MergeRequest {
 			s.merge(t, MergeRequest{Key: merges[3].Key, State: merges[4].State})
 			must(t, s.FaultInjector().InjectCorruption(ctx, merges[3].Key))
 			if _, err := s.Get(ctx, merges[3].Key); err == nil || s.quarantineCorrupt(t) != 1 {
-				t.Fatal("not set aside")
+				t.Fatal("the record was not quarantined")
 			}
 			return merges
 		}},
-		"purge levels": {tables: true, before: func(t *testing.T, s *testStore, merges []MergeRequest) []MergeRequest {
+		"GC thresholds": {tables: true, before: func(t *testing.T, s *testStore, merges []MergeRequest) []MergeRequest {
 			var levels []causal.HLC
 			for _, m := range merges {
 				levels = append(levels, m.State.MaxHLC())
@@ -110,21 +110,21 @@ func TestIngestMatchesMerge(t *testing.T) {
 			}
 			return merges
 		}},
-		"a hint": {before: func(t *testing.T, s *testStore, merges []MergeRequest) []MergeRequest {
+		"fallback copy": {before: func(t *testing.T, s *testStore, merges []MergeRequest) []MergeRequest {
 			s.merge(t, MergeRequest{Key: merges[3].Key, State: merges[4].State, FallbackFor: node(1)})
 			return merges
 		}},
-		"a debt": {before: func(t *testing.T, s *testStore, merges []MergeRequest) []MergeRequest {
+		"hint": {before: func(t *testing.T, s *testStore, merges []MergeRequest) []MergeRequest {
 			s.merge(t, MergeRequest{Key: merges[3].Key, State: merges[4].State})
 			must(t, s.HintStore().Add(ctx, merges[3].Key, node(1), 1))
 			return merges
 		}},
-		"nothing, one of it twice": {before: func(_ *testing.T, _ *testStore, merges []MergeRequest) []MergeRequest {
+		"duplicate key": {before: func(_ *testing.T, _ *testStore, merges []MergeRequest) []MergeRequest {
 			again := merges[0]
 			again.State = merges[1].State
 			return append(merges, again)
 		}},
-		"nothing, few": {before: func(_ *testing.T, _ *testStore, merges []MergeRequest) []MergeRequest { return merges[:20] }},
+		"small batch": {before: func(_ *testing.T, _ *testStore, merges []MergeRequest) []MergeRequest { return merges[:20] }},
 	} {
 		t.Run(name, func(t *testing.T) {
 			merges := bulkMerges(t, theirs)
@@ -132,10 +132,10 @@ func TestIngestMatchesMerge(t *testing.T) {
 			want, got := c.before(t, one, merges), c.before(t, other, merges)
 			must(t, errors.Join(one.Merge(ctx, want)...))
 			if tables := other.mergeMany(t, got); tables != c.tables {
-				t.Errorf("tables were made: %t, want %t", tables, c.tables)
+				t.Errorf("used ingestion: %t, want %t", tables, c.tables)
 			}
 			if all := one.records(t); !maps.Equal(all, other.records(t)) || len(all) < 20 {
-				t.Errorf("the outcome differs from that of %d items", len(all))
+				t.Errorf("the result differs from a regular merge, which stored %d items", len(all))
 			}
 			other.checkTrees(t)
 			for _, m := range merges { // also compare reads through the cache
@@ -163,11 +163,11 @@ func TestIngestedTablesDoNotOverlap(t *testing.T) {
 			}
 		}
 		if !s.mergeMany(t, merges) {
-			t.Fatal("no tables were made")
+			t.Fatal("the bulk merge did not use ingestion")
 		}
 	}
 	if m := s.engine.db.Metrics(); m.Levels[6].TablesCount != 12 || m.Total().TablesCount != 12 {
-		t.Errorf("%d of %d tables are where they stay, want all 12", m.Levels[6].TablesCount, m.Total().TablesCount)
+		t.Errorf("%d of %d tables are in the last level, want all 12", m.Levels[6].TablesCount, m.Total().TablesCount)
 	}
 	s.checkTrees(t)
 }
@@ -200,7 +200,7 @@ func TestIngestWithConcurrentWrites(t *testing.T) {
 	writers.Wait()
 	for _, m := range merges {
 		if state := s.get(t, m.Key); len(state.Versions) != 2 {
-			t.Fatalf("%d versions, want the one that came and the one that was put", len(state.Versions))
+			t.Fatalf("%d versions, want the ingested one and the put one", len(state.Versions))
 		}
 	}
 	s.checkTrees(t)
@@ -215,7 +215,7 @@ func TestIngestSyncsExistingItems(t *testing.T) {
 	there.Sync = false
 	s.merge(t, there)
 	if !s.mergeMany(t, merges) {
-		t.Fatal("no tables were made")
+		t.Fatal("the bulk merge did not use ingestion")
 	}
 	afterCrash(t, fs, func(t *testing.T, s *testStore) {
 		if n := len(s.records(t)); n != len(merges) {
@@ -260,7 +260,7 @@ func TestCrashDuringIngest(t *testing.T) {
 		must(t, errors.Join(s.Merge(context.Background(), []MergeRequest{{Key: before, State: s.remoteState(t, "x")}})...))
 		tell(func() { on = true })
 		if !s.mergeMany(t, merges) {
-			t.Fatal("no tables were made")
+			t.Fatal("the bulk merge did not use ingestion")
 		}
 		tell(func() { acknowledged = true })
 		move := Transfer{First: 0, Last: 1<<64 - 1, Group: 3, OriginEpoch: 1}
@@ -279,11 +279,11 @@ func TestCrashDuringIngest(t *testing.T) {
 			must(t, err)
 			whole := len(all) == len(merges)
 			if seen[whole]++; !whole && (len(all) > 0 || m.acknowledged || len(marks)+len(pulled) > 0) {
-				t.Fatalf("moment %d of %d: %d of %d items, acknowledged %t, %d marks", i, len(moments), len(all),
+				t.Fatalf("crash %d of %d: %d of %d items, acknowledged %t, %d completed transfers", i, len(moments), len(all),
 					len(merges), m.acknowledged, len(marks))
 			}
 			if !re.MerkleTrees().NeedsRecount() {
-				t.Fatal("the leaves are not suspect after a crash")
+				t.Fatal("NeedsRecount is false after a crash")
 			}
 			_, err = re.MerkleTrees().Recount(context.Background(), LeafRange{All: true}, noDelay)
 			must(t, err)
@@ -291,7 +291,7 @@ func TestCrashDuringIngest(t *testing.T) {
 			mustClose(t, re)
 		}
 		if seen[true] < 3 || seen[false] < 3 {
-			t.Errorf("the items were there at %d moments, and not at %d: too few to prove anything", seen[true],
+			t.Errorf("the items survived %d crashes and not %d others, want at least 3 of each", seen[true],
 				seen[false])
 		}
 	}
@@ -311,10 +311,10 @@ func TestOpenRemovesLeftoverIngestFiles(t *testing.T) {
 	names, err := fs.List("/data/node/db")
 	must(t, err)
 	if slices.ContainsFunc(names, isIngestFile) {
-		t.Errorf("left are %v", names)
+		t.Errorf("ingest files remain in %v", names)
 	}
 	if n := len(s.records(t)); n != len(merges) || s.MerkleTrees().NeedsRecount() {
-		t.Errorf("%d of %d items, leaves suspect %t", n, len(merges), s.MerkleTrees().NeedsRecount())
+		t.Errorf("%d of %d items, NeedsRecount %t", n, len(merges), s.MerkleTrees().NeedsRecount())
 	}
 }
 

@@ -92,7 +92,7 @@ func TestDigest(t *testing.T) {
 		}
 	}
 	if _, _, _, err := s.StartGetDigest(Key{}); err == nil {
-		t.Error("the digest of no key")
+		t.Error("StartGetDigest accepted an empty key")
 	}
 }
 
@@ -116,13 +116,13 @@ func TestCommitOnDone(t *testing.T) {
 		}
 		c.OnDone(func(err error) { told <- err })
 		if len(told) != 1 {
-			t.Fatalf("%d were told of a commit that is done", len(told))
+			t.Fatalf("%d callbacks ran immediately on a completed commit, want 1", len(told))
 		}
 	}
 	called := false
 	Commit{}.OnDone(func(err error) { called = err == nil })
 	if !called {
-		t.Error("the zero Commit is done")
+		t.Error("the zero Commit did not report success immediately")
 	}
 }
 
@@ -157,11 +157,11 @@ func TestCorruptRecord(t *testing.T) {
 	wantValues(t, s.get(t, good), "y,f")
 	_, _, err = s.Range(ctx, RangeRequest{Bucket: 7})
 	check("range", err)
-	check("owe", s.HintStore().Add(ctx, bad, node(1), 1))
+	check("add hint", s.HintStore().Add(ctx, bad, node(1), 1))
 	_, _, err = s.HintStore().ItemState(ctx, Hint{Key: bad})
 	check("hint", err)
 	_, err = s.AckHint(ctx, Hint{Key: bad}, causal.Digest{}, false)
-	check("settle", err)
+	check("ack hint", err)
 	if s.Err() != nil {
 		t.Error("one corrupt record failed the store")
 	}

@@ -101,6 +101,6 @@ func TestSetMetaNoSync(t *testing.T) {
 		t.Errorf("%q, %v", b, err)
 	}
 	if err := s.SetMetaNoSync("", nil); err == nil {
-		t.Error("a document without a name was taken")
+		t.Error("an empty metadata name was accepted")
 	}
 }

@@ -44,11 +44,11 @@ func TestSegmentRecordsProposalOutcomes(t *testing.T) {
 			}
 		}
 		if !slices.Equal(got, want) {
-			t.Errorf("%s: the slice has %q, want %q", name, got, want)
+			t.Errorf("%s: the segment has %q, want %q", name, got, want)
 		}
 	}
 	must(t, s.SegmentLog().Disable(t.Context()))
 	if notes := s.segments.numEntries.Load(); notes != 0 {
-		t.Errorf("%d notes are left", notes)
+		t.Errorf("%d segment log entries remain", notes)
 	}
 }

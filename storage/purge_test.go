@@ -22,6 +22,6 @@ func TestWriteDuringPurge(t *testing.T) {
 	_, err = s.engine.apply(b, false, stripeIndex(k.Token))
 	must(t, err)
 	if n := s.Purger().NumScheduledLeaves(); n != 1 {
-		t.Errorf("%d leaves are due, want that of the tombstone", n)
+		t.Errorf("%d leaves are scheduled for GC, want 1", n)
 	}
 }

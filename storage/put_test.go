@@ -194,6 +194,6 @@ func TestLimits(t *testing.T) {
 	}
 	wantValues(t, s.get(t, k), "one")
 	if _, _, err := s.Put(context.Background(), PutRequest{Write: large}); err == nil {
-		t.Error("an empty key was taken")
+		t.Error("an empty key was accepted")
 	}
 }

@@ -42,7 +42,7 @@ func TestNewKeysAreFiltered(t *testing.T) {
 		s.merge(t, MergeRequest{Key: key(strconv.Itoa(i), "merged"), State: s.remoteState(t, "w")})
 	}
 	if n := s.engine.db.Metrics().Filter.Hits - before; n < 2*items*9/10 {
-		t.Errorf("filters have spared %d reads of %d", n, 2*items)
+		t.Errorf("Bloom filters avoided only %d of %d reads", n, 2*items)
 	}
 	s.overwrite(t, key("7", ""), "again")
 	wantValues(t, s.get(t, key("7", "")), "again")

@@ -64,10 +64,10 @@ func TestRecordDamage(t *testing.T) {
 		}
 	}
 	if _, err := decodeRecord(dbKey, append(bytes.Clone(good), 0)); err == nil {
-		t.Fatal("a byte more and not noticed")
+		t.Fatal("a trailing byte was not detected")
 	}
 	if _, err := decodeRecord(AppendKey(nil, key("p", "other")), good); err == nil {
-		t.Fatal("found under another key and not noticed")
+		t.Fatal("a record under the wrong key was not detected")
 	}
 }
 

@@ -23,18 +23,18 @@ func TestRepartitionWatermarks(t *testing.T) {
 		from, to     int
 		before, want []Watermarks
 	}{
-		"as many": {2, 2, []Watermarks{claim(1, 20, 10)}, []Watermarks{claim(1, 20, 10)}},
-		"cut": {2, 4, []Watermarks{claim(1, 20, 10)},
+		"same partition count": {2, 2, []Watermarks{claim(1, 20, 10)}, []Watermarks{claim(1, 20, 10)}},
+		"split": {2, 4, []Watermarks{claim(1, 20, 10)},
 			[]Watermarks{claim(4, 20, 10), claim(5, 20, 10), claim(6, 20, 10), claim(7, 20, 10)}},
-		"cut while it is rebuilt": {2, 3, []Watermarks{again(0, 10)}, []Watermarks{again(0, 10), again(1, 10)}},
-		"whole again": {3, 2, []Watermarks{claim(2, 20, 10), claim(3, 20, 10)},
+		"split while rebuilding": {2, 3, []Watermarks{again(0, 10)}, []Watermarks{again(0, 10), again(1, 10)}},
+		"split undone": {3, 2, []Watermarks{claim(2, 20, 10), claim(3, 20, 10)},
 			[]Watermarks{claim(1, 20, 10)}},
-		"the lowest floor": {3, 2, []Watermarks{claim(2, 20, 10), claim(3, 30, 10)},
+		"lowest low watermark wins": {3, 2, []Watermarks{claim(2, 20, 10), claim(3, 30, 10)},
 			[]Watermarks{claim(1, 20, 10)}},
-		"one part claims nothing": {3, 2, []Watermarks{claim(2, 20, 0)}, nil},
-		"one part has purged further": {3, 2, []Watermarks{claim(2, 20, 5), claim(3, 30, 25)},
+		"one part has no watermarks": {3, 2, []Watermarks{claim(2, 20, 0)}, nil},
+		"one part has a higher GC threshold": {3, 2, []Watermarks{claim(2, 20, 5), claim(3, 30, 25)},
 			[]Watermarks{again(1, 25)}},
-		"one part is rebuilt": {3, 2, []Watermarks{claim(2, 20, 5), again(3, 7)}, []Watermarks{again(1, 7)}},
+		"one part is rebuilding": {3, 2, []Watermarks{claim(2, 20, 5), again(3, 7)}, []Watermarks{again(1, 7)}},
 	} {
 		t.Run(name, func(t *testing.T) {
 			fs := vfs.NewMem()
@@ -45,7 +45,7 @@ func TestRepartitionWatermarks(t *testing.T) {
 				t.Errorf("before the change: %v, want %v", got, c.want)
 			}
 			if got := s.WatermarkStore().All(); !slices.Equal(got, c.before) {
-				t.Errorf("looking changed them: %v", got)
+				t.Errorf("AllForPartitionBits modified the watermarks: %v", got)
 			}
 			other := Watermarks{Group: 2, Partition: 0, LowWatermark: 1}
 			must(t, s.WatermarkStore().Set(ctx, c.to, []Watermarks{other}))

@@ -29,7 +29,7 @@ func (s *testStore) segmentItems(t testing.TB, l *Segment, processes ...uint64) 
 		}
 		leaf := LeafOf(k.Token)
 		if leaf < before {
-			t.Errorf("leaf %d comes behind leaf %d", leaf, before)
+			t.Errorf("leaf %d comes after leaf %d", leaf, before)
 		}
 		before = leaf
 		decoded, err := causal.DecodeState(slices.Clone(state))
@@ -49,7 +49,7 @@ func (s *testStore) wantSegmentItems(t testing.TB, l *Segment, want map[string]s
 		}
 	}
 	if !maps.Equal(got, want) {
-		t.Errorf("the slice from %v to %v shows %v, want %v", l.From, l.End, got, want)
+		t.Errorf("the segment from %v to %v contains %v, want %v", l.From, l.End, got, want)
 	}
 }
 
@@ -60,7 +60,7 @@ func (s *testStore) nextSegment(t testing.TB) *Segment {
 	must(t, s.SegmentLog().MaybeRotate())
 	all := s.SegmentLog().FinishedSegments()
 	if len(all) == 0 {
-		t.Fatal("no slice has ended")
+		t.Fatal("no segment has ended")
 	}
 	return all[len(all)-1]
 }
@@ -95,18 +95,18 @@ func TestSegmentContainsItsChanges(t *testing.T) {
 	}
 	if first.From != from || first.End != second.From || second.End != third.From ||
 		third.End.Next().Millis()%1000 != 0 {
-		t.Errorf("slices from %v to %v to %v to %v to %v", first.From, first.End, second.From, second.End, third.End)
+		t.Errorf("segments from %v to %v to %v to %v to %v", first.From, first.End, second.From, second.End, third.End)
 	}
 	must(t, second.Close())
 	must(t, second.Close())
 	if got := s.SegmentLog().FinishedSegments(); len(got) != 2 || got[1] != third {
-		t.Errorf("%d slices are left", len(got))
+		t.Errorf("%d segments are left", len(got))
 	}
 	must(t, s.SegmentLog().Disable(t.Context()))
 	s.overwrite(t, key("a", ""), "4")
 	if got, notes, held := s.SegmentLog().FinishedSegments(), s.segments.numEntries.Load(),
 		s.segments.retainedBytes.Load(); len(got) > 0 || notes != 0 || held != 0 {
-		t.Errorf("%d slices, %d notes and %d bytes of records are left", len(got), notes, held)
+		t.Errorf("%d segments, %d entries and %d bytes of records are left", len(got), notes, held)
 	}
 }
 
@@ -140,7 +140,7 @@ func TestUnreadSegmentsWiden(t *testing.T) {
 	}
 	all := s.SegmentLog().FinishedSegments()
 	if len(all) != maxFinishedSegments {
-		t.Fatalf("%d slices", len(all))
+		t.Fatalf("%d segments", len(all))
 	}
 	for _, l := range all {
 		must(t, l.Close())
@@ -189,7 +189,7 @@ func TestSegmentsAfterCrash(t *testing.T) {
 	again.wantSegmentItems(t, first, map[string]string{"b": "1", "c": "1"})
 	again.wantSegmentItems(t, second, map[string]string{"d": "1"})
 	if leaves, err := first.changedLeaves(t.Context()); err != nil || len(leaves) != 2 {
-		t.Errorf("%d leaves were looked at, %v", len(leaves), err)
+		t.Errorf("%d leaves were scanned, %v", len(leaves), err)
 	}
 	must(t, again.SegmentLog().Disable(t.Context()))
 	mustClose(t, again)
@@ -199,7 +199,7 @@ func TestSegmentsAfterCrash(t *testing.T) {
 	last.nextSegment(t)
 	if leaves, err := last.SegmentLog().FinishedSegments()[0].changedLeaves(t.Context()); err != nil ||
 		len(leaves) < 50 {
-		t.Errorf("times that were given up are believed: %d leaves, %v", len(leaves), err)
+		t.Errorf("stale leaf modification times were used after Disable: %d leaves, %v", len(leaves), err)
 	}
 }
 
@@ -258,9 +258,9 @@ func TestSnapshotsMatchSegmentBoundaries(t *testing.T) {
 			}
 			switch states := shown[k]; {
 			case last > l.From && (len(states) != 1 || states[0].MaxHLC() != last):
-				t.Errorf("slice to %v: %s is %v, want a state of %v", l.End, k, states, last)
+				t.Errorf("segment to %v: %s is %v, want a state of %v", l.End, k, states, last)
 			case last <= l.From && len(states) > 0:
-				t.Errorf("slice from %v: %s has not changed since %v, and is there", l.From, k, last)
+				t.Errorf("segment from %v: %s has not changed since %v, and is there", l.From, k, last)
 			}
 		}
 	}

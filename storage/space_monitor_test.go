@@ -76,7 +76,7 @@ func TestFullDisk(t *testing.T) {
 	hinted.FallbackFor = node(8)
 	wantFull(t, s.Merge(ctx, []MergeRequest{hinted})[0])
 	if r := s.put(t, a, first, node(9)); !r.AlreadyApplied { // retries are still recognized
-		t.Error("not recognized")
+		t.Error("the retry was not recognized")
 	}
 	if got := s.Space(); got != (SpaceStats{Free: testReserve - 1, Reserve: testReserve, Full: true,
 		RejectedWrites: 4}) {
@@ -84,7 +84,7 @@ func TestFullDisk(t *testing.T) {
 	}
 	wantValues(t, s.get(t, a), "x")
 	if len(s.get(t, key("b", "")).Versions)+len(s.get(t, key("new", "")).Versions) > 0 {
-		t.Error("refused and written")
+		t.Error("a rejected write was stored")
 	}
 	if stats := s.HintStore().Stats(); len(stats) != 1 || stats[0].Items != 1 {
 		t.Errorf("hints %+v", stats)
@@ -95,7 +95,7 @@ func TestFullDisk(t *testing.T) {
 	must(t, s.HintStore().Add(ctx, a, node(7), 5))
 	settled, err := s.AckHint(ctx, hints[0], state.Digest(), false)
 	if err != nil || !settled {
-		t.Errorf("settled %t, %v", settled, err)
+		t.Errorf("hint deleted: %t, %v", settled, err)
 	}
 	must(t, s.DropBucket(ctx, 99))
 
@@ -130,7 +130,7 @@ func TestCriticalDiskSpace(t *testing.T) {
 	})
 	wantFull(t, errs[0])
 	if settled[0] || !settled[1] || errs[1] != nil {
-		t.Errorf("settled %t, errors %v", settled, errs)
+		t.Errorf("hint deleted: %t, errors %v", settled, errs)
 	}
 	if left, err := s.HintStore().List(node(9), nil, 10); err != nil || len(left) != 1 ||
 		left[0].Key.Token != hints[0].Key.Token {
@@ -168,7 +168,7 @@ func TestWriterCannotOutrunSpacePoll(t *testing.T) {
 		taken++
 	}
 	if taken > 5 {
-		t.Fatalf("%d values were taken between two looks", taken)
+		t.Fatalf("%d values were accepted between two polls, want at most 5", taken)
 	}
 	// If the disk has space, the count of written bytes alone rejects no write.
 	s2 := openWithDiskReserve(t, vfs.NewMem())
@@ -246,7 +246,7 @@ func TestBallastSavesAWrite(t *testing.T) {
 	setFree(q.mem, 0)
 	must(t, s.tryPut(key("during", ""), "x"))
 	if q.hasBallast() {
-		t.Error("the ballast is there")
+		t.Error("the ballast was not deleted")
 	}
 	wantFull(t, s.tryPut(key("after", ""), "x"))
 	wantValues(t, s.get(t, key("during", "")), "x")
@@ -259,7 +259,7 @@ func TestBallastSavesAWrite(t *testing.T) {
 	s.engine.space.tick()
 	must(t, s.tryPut(key("after", ""), "x"))
 	if !q.hasBallast() {
-		t.Error("the ballast is not made again")
+		t.Error("the ballast was not recreated")
 	}
 	mustClose(t, s)
 	afterCrash(t, q.mem, func(t *testing.T, s *testStore) {
@@ -287,7 +287,7 @@ func TestNoFreeSpace(t *testing.T) {
 			}
 		}
 		if s.Err() == nil {
-			t.Error("the store goes on")
+			t.Error("the store did not fail")
 		}
 		_ = s.Close()
 		q.on.Store(false)
@@ -322,7 +322,7 @@ func TestOpenOnFullDisk(t *testing.T) {
 		t.Errorf("%d bytes", got)
 	}
 	if full.hasBallast() {
-		t.Error("opened without the ballast's room")
+		t.Error("Open did not delete the ballast")
 	}
 	setFree(crashed, 1<<30)
 	s.engine.space.tick()
@@ -373,11 +373,11 @@ func TestBallastFromPreviousRun(t *testing.T) {
 	setFree(mem, testReserve-1)
 	s = open(t, mem, withDiskReserve)
 	if s.engine.space.tick(); s.engine.space.ballast.missing() || size() > 0 {
-		t.Errorf("without room: spent %t, %d bytes", s.engine.space.ballast.missing(), size())
+		t.Errorf("without free space: ballast missing %t, %d bytes", s.engine.space.ballast.missing(), size())
 	}
 	setFree(mem, 1<<30)
 	if s.engine.space.tick(); s.engine.space.ballast.missing() || size() == 0 {
-		t.Errorf("with room: spent %t, %d bytes", s.engine.space.ballast.missing(), size())
+		t.Errorf("with free space: ballast missing %t, %d bytes", s.engine.space.ballast.missing(), size())
 	}
 }
 
@@ -400,7 +400,7 @@ func TestNoBallastWithoutPreallocation(t *testing.T) {
 	s := open(t, noPreallocate{mem}, withDiskReserve)
 	s.engine.space.tick()
 	if s.engine.space.ballast.missing() || s.engine.space.ballast.exists.Load() {
-		t.Error("a ballast is kept or missed")
+		t.Error("the ballast is reported as present or missing, want disabled")
 	}
 	setFree(mem, testReserve+1<<10)
 	s.engine.space.tick()

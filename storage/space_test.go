@@ -95,7 +95,7 @@ func TestCriticalThresholdFitsRewrite(t *testing.T) {
 		}
 		need := uint64(po.TargetFileSize(6, base)) + largest
 		if free := (spaceThresholds{reserve: automaticReserve(disk, memTable)}).criticalThreshold(); free < need {
-			t.Errorf("a disk of %d MiB is scarce from %d MiB on, and a rewrite may take %d", disk>>20, free>>20,
+			t.Errorf("a %d MiB disk has a critical threshold of %d MiB, but a rewrite may need %d MiB", disk>>20, free>>20,
 				need>>20)
 		}
 	}

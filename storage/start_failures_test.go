@@ -153,7 +153,7 @@ func TestDirectoryOfAFailedStart(t *testing.T) {
 		s.put(t, key("a", ""), s.write("v"))
 		re := open(t, mem.CrashClone(vfs.CrashCloneCfg{}))
 		if re.Identity().NodeID != s.Identity().NodeID {
-			t.Errorf("when %s could not be synced at first another node comes back", above)
+			t.Errorf("after a failed sync of %s, the node ID did not survive a crash", above)
 		}
 		wantValues(t, re.get(t, key("a", "")), "v")
 	}

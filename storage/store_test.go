@@ -108,7 +108,7 @@ func TestClosed(t *testing.T) {
 		t.Errorf("closed twice: %v", err)
 	}
 	if s.HintStore().Stats() != nil || s.Metrics().DiskBytes != 0 {
-		t.Error("figures of a closed store")
+		t.Error("a closed store reports metrics")
 	}
 }
 
@@ -175,7 +175,7 @@ func TestMeta(t *testing.T) {
 	must(t, s.SetMeta("gone", nil))
 	for _, name := range []string{"", string(make([]byte, 256))} {
 		if err := s.SetMeta(name, nil); err == nil {
-			t.Errorf("a name of %d bytes was taken", len(name))
+			t.Errorf("a name of %d bytes was accepted", len(name))
 		}
 	}
 	mustClose(t, s)

@@ -46,7 +46,7 @@ func TestTransfersAreDurable(t *testing.T) {
 		t.Fatalf("got %+v, %v, want %+v", got, err, of)
 	}
 	if moves, err := after.TransferLog().InProgress(); err != nil || !slices.Equal(moves, []Transfer{a, b}) {
-		t.Fatalf("moves %+v, %v", moves, err)
+		t.Fatalf("transfers in progress: %+v, %v", moves, err)
 	}
 	if err := s.TransferLog().MarkComplete(ctx, CompletedTransfer{a, 2}); err != nil {
 		t.Fatal(err)
@@ -57,7 +57,7 @@ func TestTransfersAreDurable(t *testing.T) {
 		t.Fatalf("complete %+v, %v", marks, err)
 	}
 	if moves, err := after.TransferLog().InProgress(); err != nil || !slices.Equal(moves, []Transfer{b}) {
-		t.Fatalf("moves %+v, %v", moves, err)
+		t.Fatalf("transfers in progress: %+v, %v", moves, err)
 	}
 	if err := s.TransferLog().Delete(ctx, a, b, c); err != nil {
 		t.Fatal(err)
@@ -81,7 +81,7 @@ func TestInvalidTransfers(t *testing.T) {
 	s.setRaw(t, transferKey(transferCompleteKind, m), []byte("no record"))
 	s.setRaw(t, append(transferKey(transferProgressKind, halfRingTransfer(true, 3, 5)), 1, 2), []byte("no record"))
 	if marks, err := s.TransferLog().Completed(); err != nil || len(marks) != 0 {
-		t.Errorf("a corrupt mark counts: %v, %v", marks, err)
+		t.Errorf("a corrupt completion record was returned: %v, %v", marks, err)
 	}
 	if list, err := s.TransferLog().Progress(halfRingTransfer(true, 3, 5)); err != nil || len(list) != 1 {
 		t.Errorf("one of two records can be read, got %v, %v", list, err)
@@ -92,7 +92,7 @@ func TestInvalidTransfers(t *testing.T) {
 	} {
 		if s.TransferLog().MarkComplete(ctx, CompletedTransfer{m, 1}) == nil ||
 			s.TransferLog().SetProgress(ctx, TransferProgress{Transfer: m}) == nil {
-			t.Errorf("%+v was taken", m)
+			t.Errorf("%+v was accepted", m)
 		}
 	}
 }
@@ -122,10 +122,10 @@ func TestDropRange(t *testing.T) {
 	free := func(int) error { return nil }
 	if _, err := s.DropRange(ctx, []uint64{7}, 0, LeafCount/2-1, func() bool { return false }, free); !errors.Is(err,
 		ErrDropCanceled) {
-		t.Fatalf("got %v, want ErrKept", err)
+		t.Fatalf("got %v, want ErrDropCanceled", err)
 	}
 	if got, err := s.Get(ctx, inside[2]); err != nil || len(got.Versions) == 0 {
-		t.Fatalf("something was dropped that was to be kept: %v", err)
+		t.Fatalf("a canceled DropRange deleted an item: %v", err)
 	}
 	done, err := s.DropRange(ctx, []uint64{7}, 0, LeafCount/2-1, func() bool { return true }, free)
 	if err != nil || done.DroppedItems != len(inside)-2 || done.SkippedItems != 2 || done.BytesRead == 0 {
@@ -138,7 +138,7 @@ func TestDropRange(t *testing.T) {
 	}
 	for _, k := range append(outside, owing, other) {
 		if got, err := s.Get(ctx, k); err != nil || len(got.Versions) != 1 {
-			t.Fatalf("an item is gone that was to stay: %v", err)
+			t.Fatalf("DropRange deleted an item that it must keep: %v", err)
 		}
 	}
 	if hints := s.HintStore().Stats(); len(hints) != 1 || hints[0].Items != 1 {
@@ -146,7 +146,7 @@ func TestDropRange(t *testing.T) {
 	}
 	found, err := s.MerkleTrees().Recount(ctx, LeafRange{Bucket: 7, Last: LeafCount - 1}, free)
 	if err != nil || found.CorrectedLeaves > 1 { // the leaf of the corrupt item, which is not yet quarantined
-		t.Errorf("leaves do not fit what is left: %+v, %v", found, err)
+		t.Errorf("the Merkle leaves do not match the remaining items: %+v, %v", found, err)
 	}
 	if got, err := s.Buckets(); err != nil || !slices.Equal(got, []uint64{7, 8}) {
 		t.Errorf("buckets %v, %v", got, err)
@@ -164,7 +164,7 @@ func TestGCThresholdWithoutLowWatermark(t *testing.T) {
 	k := key("p", "s")
 	r, c, err := s.Put(ctx, PutRequest{Key: k, Write: s.write("v"), Group: 3, Sync: true})
 	if err = errors.Join(err, c.Wait(ctx)); err != nil || r.State.Floor != 0 || r.State.PurgeLevel != 0 {
-		t.Fatalf("told floor %v and purge level %v, %v", r.State.Floor, r.State.PurgeLevel, err)
+		t.Fatalf("reported low watermark %v and GC threshold %v, want zero: %v", r.State.Floor, r.State.PurgeLevel, err)
 	}
 	old, _ := causal.Mint(causal.Siblings, causal.State{}, 1, 5, s.write("old"))
 	for _, c := range []struct {

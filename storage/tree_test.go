@@ -50,7 +50,7 @@ func (s *testStore) checkTrees(t testing.TB) {
 	t.Helper()
 	want := s.recountedLeaves(t)
 	if have := s.inMemoryLeaves(); !maps.Equal(have, want) {
-		t.Fatalf("%d leaves are kept, %d counted, or they differ", len(have), len(want))
+		t.Fatalf("the %d in-memory leaves differ from the %d recomputed ones", len(have), len(want))
 	}
 	stored := make(map[leafID]Leaf)
 	must(t, s.engine.forEachRecord([]byte{leafPrefix}, []byte{leafPrefix + 1}, func(key, value []byte) (bool, error) {
@@ -59,7 +59,7 @@ func (s *testStore) checkTrees(t testing.TB) {
 		return true, err
 	}))
 	if !maps.Equal(stored, want) {
-		t.Fatalf("%d leaves are stored, %d counted, or they differ", len(stored), len(want))
+		t.Fatalf("the %d stored leaves differ from the %d recomputed ones", len(stored), len(want))
 	}
 }
 
@@ -97,7 +97,7 @@ func TestTreesFollowItems(t *testing.T) {
 	}
 	for _, h := range s.hints(t, node(2)) {
 		if ok, err := s.AckHint(ctx, h, s.get(t, h.Key).Digest(), true); err != nil || !ok {
-			t.Fatalf("settled %v, %v", ok, err)
+			t.Fatalf("AckHint = %v, %v", ok, err)
 		}
 	}
 	s.checkTrees(t)
@@ -122,7 +122,7 @@ func testTreesAfterACrash(t *testing.T, setUp, check func(*testStore, testing.TB
 	s := open(t, fs)
 	if found, err := s.MerkleTrees().Recount(context.Background(), LeafRange{All: true}, noDelay); err != nil ||
 		found != (RecountStats{}) || s.MerkleTrees().NeedsRecount() {
-		t.Fatalf("a new store: %+v, %v, suspect %v", found, err, s.MerkleTrees().NeedsRecount())
+		t.Fatalf("a new store: %+v, %v, NeedsRecount %v", found, err, s.MerkleTrees().NeedsRecount())
 	}
 	setUp(s, t)
 	for i := range 50 {
@@ -134,13 +134,13 @@ func testTreesAfterACrash(t *testing.T, setUp, check func(*testStore, testing.TB
 		s.checkTrees(t)
 		check(s, t)
 		if !s.MerkleTrees().NeedsRecount() {
-			t.Error("nothing is said of the crash")
+			t.Error("NeedsRecount is false after a crash")
 		}
 	})
 	mustClose(t, s)
 	s = open(t, fs)
 	if s.checkTrees(t); s.MerkleTrees().NeedsRecount() {
-		t.Error("suspect after it was closed in order")
+		t.Error("NeedsRecount is true after a clean shutdown")
 	}
 }
 
@@ -214,13 +214,13 @@ func TestTreesDamaged(t *testing.T) {
 	mustClose(t, s)
 	s = open(t, fs)
 	if n := len(s.inMemoryLeaves()); n != 1 || !s.MerkleTrees().NeedsRecount() {
-		t.Errorf("%d leaves, suspect %v", n, s.MerkleTrees().NeedsRecount())
+		t.Errorf("%d leaves, NeedsRecount %v", n, s.MerkleTrees().NeedsRecount())
 	}
 	s.setRaw(t, AppendKey(nil, key("q", "b")), []byte("nonsense"))
 	found, err := s.MerkleTrees().Recount(context.Background(), LeafRange{All: true}, noDelay)
 	if err != nil || found != (RecountStats{Items: 2, CorrectedLeaves: 2, CorruptItems: 1}) ||
 		!s.MerkleTrees().NeedsRecount() {
-		t.Errorf("%+v, %v, suspect %v", found, err, s.MerkleTrees().NeedsRecount())
+		t.Errorf("%+v, %v, NeedsRecount %v", found, err, s.MerkleTrees().NeedsRecount())
 	}
 }
 

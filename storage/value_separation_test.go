@@ -75,7 +75,7 @@ func eventually(t testing.TB, what string, is func() bool) {
 	t.Helper()
 	for deadline := time.Now().Add(time.Minute); !is(); time.Sleep(time.Millisecond) {
 		if time.Now().After(deadline) {
-			t.Fatal("it does not come to pass that " + what)
+			t.Fatal("timed out waiting until " + what)
 		}
 	}
 }
@@ -117,7 +117,7 @@ func TestRewritesPause(t *testing.T) {
 			defaultValueSeparation.TargetGarbageRatio}, {syscall.EMFILE, 1}} {
 			s.onRewriteEnd(pebble.BlobFileRewriteInfo{Err: c.err}, h)
 			if got := s.currentPolicy().TargetGarbageRatio; got != c.want {
-				t.Errorf("after %v: rewrites from %v of garbage on, want %v", c.err, got, c.want)
+				t.Errorf("after %v: TargetGarbageRatio is %v, want %v", c.err, got, c.want)
 			}
 		}
 		time.Sleep(rewritePause)
@@ -143,7 +143,7 @@ func TestCompactionOfADamagedBlob(t *testing.T) {
 		cancel() // Compact would wait for a retry, which a failed store never schedules
 	}()
 	if err := s.engine.db.Compact(ctx, []byte{0}, []byte{255}, false); err == nil {
-		t.Error("the damage is not seen")
+		t.Error("the corruption was not detected")
 	}
 	if _, ok := errors.AsType[*CorruptFileError](s.Close()); !ok {
 		t.Errorf("got %v", s.Err())
@@ -334,8 +334,8 @@ func TestObsoleteValuesAreReclaimed(t *testing.T) {
 				o.valueSeparation.TargetGarbageRatio = defaultValueSeparation.TargetGarbageRatio
 			})
 			most := uint64(c.left*(defaultValueSeparation.MinimumSize+100)*3/2 + 16<<10) // allow for SSTable overhead
-			eventually(t, "the room comes back", func() bool { return diskUsage(t, mem) <= most })
-			eventually(t, "metrics say so", func() bool {
+			eventually(t, "disk space is reclaimed", func() bool { return diskUsage(t, mem) <= most })
+			eventually(t, "the metrics match the disk usage", func() bool {
 				m, size := s.Metrics(), diskUsage(t, mem)
 				return m.DiskBytes-m.LogBytes >= size && m.DiskBytes-m.LogBytes < size+64<<10 // allow for the MANIFEST and OPTIONS files
 			})
@@ -355,11 +355,11 @@ func TestSmallValuesStayInline(t *testing.T) {
 	}
 	s.compact(t)
 	if files := blobFiles(t, mem); len(files) > 0 {
-		t.Errorf("small values lie apart, in %v", files)
+		t.Errorf("small values were stored in blob files %v", files)
 	}
 	s.put(t, key("large", ""), s.write(largeValue(0)))
 	s.compact(t)
 	if len(blobFiles(t, mem)) == 0 {
-		t.Error("a large value lies with its key")
+		t.Error("a large value was stored inline")
 	}
 }

@@ -80,7 +80,7 @@ func (s *testStore) wantRegister(t testing.TB, k Key, promised, accepted causal.
 	t.Helper()
 	a := s.queryRegister(t, k)
 	if a.Promised != promised || a.Accepted != accepted || a.StoredWithoutVote != late || values(a.Value) != value {
-		t.Fatalf("promised %v, accepted %v, late %t, %q; want %v, %v, %t, %q", a.Promised, a.Accepted,
+		t.Fatalf("promised %v, accepted %v, stored without vote %t, %q; want %v, %v, %t, %q", a.Promised, a.Accepted,
 			a.StoredWithoutVote,
 			values(a.Value), promised, accepted, late, value)
 	}
@@ -124,7 +124,7 @@ func TestVotesSurviveCrash(t *testing.T) {
 		s.wantRegister(t, learned, ballot(4, 1).Next(), ballot(4, 1), false, "y")
 		for _, lower := range []causal.Ballot{ballot(4, 9), ballot(5, 1)} {
 			if s.prepare(t, never, lower) || s.accept(t, never, lower, "z") || s.accept(t, written, lower, "z") {
-				t.Fatalf("%v was taken below a promise", lower)
+				t.Fatalf("%v was granted below a promise", lower)
 			}
 		}
 		if n := s.storedPromises(t); n != 2 {
@@ -134,7 +134,7 @@ func TestVotesSurviveCrash(t *testing.T) {
 	check(t, s)
 	afterCrash(t, fs, check)
 	if s.prepare(t, never, ballot(7, 1)); s.LogPosition().Acknowledged() <= before {
-		t.Error("a directory that lacks a promise would not be found to be older")
+		t.Error("a promise did not advance the log position")
 	}
 	mustClose(t, s)
 	s = open(t, fs)
@@ -155,7 +155,7 @@ func TestAnswerIsDurable(t *testing.T) {
 		"accept":  {kind: register.Accept, want: register.Register[causal.State]{Promised: b.Next(), Accepted: b}},
 		"accept again": {merged: true, kind: register.Accept,
 			want: register.Register[causal.State]{Promised: b.Next(), Accepted: b}},
-		"look": {merged: true, kind: register.Query,
+		"query": {merged: true, kind: register.Query,
 			want: register.Register[causal.State]{Promised: b.Next(), Accepted: b}},
 		"refuse": {merged: true, kind: register.Prepare,
 			want: register.Register[causal.State]{Promised: b.Next(), Accepted: b}},
@@ -198,7 +198,7 @@ func TestPromiseCreatesNoItem(t *testing.T) {
 	}
 	// Accepting a value implies a promise, so the separate promise record is deleted.
 	if !s.accept(t, k, ballot(5, 1), "x") || !s.accept(t, k, ballot(5, 1).Next(), "y") || s.storedPromises(t) != 0 {
-		t.Error("a promise is stored beside the version that makes it")
+		t.Error("an accept failed or left a separate promise record")
 	}
 	s.prepare(t, k, ballot(9, 1))
 	must(t, s.DropBucket(context.Background(), k.Bucket))
@@ -226,7 +226,7 @@ func TestMergeBelowAPromise(t *testing.T) {
 		s.checkTrees(t)
 		s.wantCleanRecount(t, 0)
 		if _, err := s.Get(context.Background(), asked); err != nil || len(s.Quarantine().TakeCorruptKeys()) != 0 {
-			t.Fatalf("a late version counts as damage: %v", err)
+			t.Fatalf("a version stored without a vote is treated as corrupt: %v", err)
 		}
 		mustClose(t, s)
 		s = open(t, fs)
@@ -237,7 +237,7 @@ func TestMergeBelowAPromise(t *testing.T) {
 	s.mergeBallot(t, asked, ballot(6, 1), "z")
 	s.wantRegister(t, asked, ballot(6, 1).Next(), ballot(6, 1), false, "z")
 	if !s.accept(t, overtaken, ballot(4, 1), "z") || s.storedPromises(t) != 0 {
-		t.Error("no vote for a late item any more")
+		t.Error("an accept over a version stored without a vote failed or left a promise")
 	}
 }
 
@@ -258,7 +258,7 @@ func TestVotesAreNotCompared(t *testing.T) {
 	}
 	b.mergeBallot(t, k, ballot(5, 1), "x")
 	if ofB = b.MerkleTrees().Leaves(nil, []uint64{k.Bucket}, leaf, leaf); slices.Equal(ofA, ofB) {
-		t.Error("one write at two ballots is the same")
+		t.Error("different ballots have the same Merkle hash")
 	}
 }
 
@@ -282,20 +282,20 @@ func TestClosedTimestampEndsPromises(t *testing.T) {
 		t.Fatalf("%d promises are stored, want one", n)
 	}
 	if s.prepare(t, low, ballot(7, 9)) || s.accept(t, low, ballot(7, 9), "x") {
-		t.Error("a ballot was taken that the node has attested not to take")
+		t.Error("a ballot at the closed timestamp was granted")
 	}
 	s.mergeBallot(t, low, ballot(6, 1), "x")
 	attested := causal.Ballot{Number: ballot(7, 0).Number + 1} // reported so that a coordinator with a slow clock can catch up
 	s.wantRegister(t, low, attested, ballot(6, 1), true, "x")
 	s.wantRegister(t, high, ballot(9, 1), causal.Ballot{}, false, "")
 	if !s.accept(t, low, ballot(8, 1), "y") {
-		t.Error("a ballot behind that was refused")
+		t.Error("a ballot above the closed timestamp was rejected")
 	}
 	// The GC threshold and the archive's cutoff have the same effect as the closed timestamp.
 	level := causal.HLC(ballot(20, 0).Number)
 	s.setWatermarks(t, high, level, level, false)
 	if s.prepare(t, high, ballot(20, 0)) || !s.prepare(t, high, ballot(21, 0)) {
-		t.Error("the purge level is not looked at")
+		t.Error("want only ballots above the GC threshold to be granted")
 	}
 }
 
@@ -323,7 +323,7 @@ func TestPurgedRecordKeepsItsPromise(t *testing.T) {
 	}
 	if s.prepare(t, k, accepted) || s.prepare(t, k, accepted.Next()) ||
 		!s.prepare(t, k, causal.Ballot{Number: uint64(level) + 1, Actor: 1}) {
-		t.Error("the promise went with the record")
+		t.Error("purging the record lost its promise")
 	}
 }
 
@@ -336,10 +336,10 @@ func TestPromisesSurviveFailedCloseTimestamp(t *testing.T) {
 	over, cancel := context.WithCancel(context.Background())
 	cancel()
 	if err := s.WatermarkStore().CloseTimestamp(over, causal.HLC(ballot(7, 0).Number)); err == nil {
-		t.Fatal("attested")
+		t.Fatal("CloseTimestamp succeeded with a canceled context")
 	}
 	if s.prepare(t, k, ballot(6, 1)) {
-		t.Error("taken, though others may have heard that it is not")
+		t.Error("granted a ballot below a timestamp that peers may consider closed")
 	}
 	s.purge(t)
 	s.queryRegister(t, k)
@@ -377,12 +377,12 @@ func TestStoredWithoutVoteIsNotCorrupt(t *testing.T) {
 	}
 	s.wantSegmentItems(t, s.nextSegment(t), map[string]string{"a": "x"})
 	if aside, err := s.Quarantine().Isolate(ctx, AppendKey(nil, k)); aside || err != nil {
-		t.Errorf("set aside: %t, %v", aside, err)
+		t.Errorf("quarantined: %t, %v", aside, err)
 	}
 	must(t, s.HintStore().Add(ctx, k, node(1), 1))
 	s.wantRegister(t, k, ballot(5, 1), ballot(4, 1), true, "x")
 	if !s.mustAck(t, s.hints(t, node(1))[0], state.Digest(), false) {
-		t.Error("the hint is not settled")
+		t.Error("the hint was not deleted")
 	}
 	s.wantRegister(t, k, ballot(5, 1), ballot(4, 1), true, "x")
 	if done, err := s.DropRange(ctx, buckets, leaf, leaf, func() bool { return true }, noDelay); err != nil ||
@@ -432,7 +432,7 @@ func TestProposalsAreArchived(t *testing.T) {
 		s.SegmentLog().RecordState(key("elsewhere", ""), proposed(b, "z"))
 		slice := s.nextSegment(t)
 		if slice.NeedsScan() != vague {
-			t.Fatalf("the slice is vague: %v", slice.NeedsScan())
+			t.Fatalf("NeedsScan = %v", slice.NeedsScan())
 		}
 		s.wantSegmentItems(t, slice, map[string]string{"other": "y", "late": "x", "elsewhere": "z"})
 	}
@@ -518,7 +518,7 @@ func TestCorruptItemIsExcludedFromQuorum(t *testing.T) {
 	must(t, s.FaultInjector().InjectCorruption(ctx, k))
 	wantExcludedFromQuorum(t, s, k)
 	if n := s.quarantineCorrupt(t); n != 1 {
-		t.Fatalf("%d records set aside", n)
+		t.Fatalf("%d records quarantined", n)
 	}
 	wantExcludedFromQuorum(t, s, k)
 	s.mergeBallot(t, k, ballot(3, 1), "old")
@@ -534,7 +534,7 @@ func TestCorruptItemIsExcludedFromQuorum(t *testing.T) {
 		t.Fatalf("%+v", a)
 	}
 	if s.accept(t, k, ballot(4, 2), "z") || s.accept(t, k, ballot(5, 1), "z") {
-		t.Error("a promise was broken that went with the record")
+		t.Error("the promise in the corrupt record was not honored")
 	}
 	if b := s.queryRegister(t, k).Promised.Next(); !s.accept(t, k, b, "z") {
 		t.Error("the item can't be written any more")
@@ -549,7 +549,7 @@ func TestRebuildingReplicaIsExcludedFromQuorum(t *testing.T) {
 	s.mergeBallot(t, k, ballot(5, 1), "x")
 	s.setWatermarks(t, k, 1, 0, false)
 	if a := s.queryRegister(t, k); !a.StoredWithoutVote || a.Accepted != ballot(5, 1) {
-		t.Fatalf("what came to a copy that had forgotten its promises is a vote: %+v", a)
+		t.Fatalf("a merge into a rebuilding replica counts as a vote: %+v", a)
 	}
 }
 
@@ -563,7 +563,7 @@ func TestRebuiltReplicaHonorsLostPromises(t *testing.T) {
 	s.setWatermarks(t, k, 1, 0, false)
 	for range 2 {
 		if s.prepare(t, k, ballot(9_000, 1)) || s.accept(t, k, ballot(9_000, 1), "x") {
-			t.Error("a ballot was taken that this node may have promised not to take")
+			t.Error("granted a ballot that may be below a lost promise")
 		}
 		mustClose(t, s)
 		s = open(t, fs)
@@ -597,7 +597,7 @@ func TestCorruptPromise(t *testing.T) {
 				t.Errorf("promised %v", promised)
 			}
 			if s.storedPromises(t) != 0 {
-				t.Error("it is still there")
+				t.Error("the promise record was not deleted")
 			}
 		})
 	}
@@ -612,27 +612,27 @@ func TestVoteRejectsInvalidMessages(t *testing.T) {
 	bare.Versions[0].Paxos = nil
 	two := causal.State{Versions: slices.Concat(proposed(b, "x").Versions, proposed(b, "y").Versions)}
 	for name, m := range map[string]register.Message[causal.State]{
-		"nothing":             {},
-		"prepare nothing":     {Kind: register.Prepare},
-		"accept nothing":      {Kind: register.Accept, Ballot: b},
-		"another ballot":      {Kind: register.Accept, Ballot: b, Value: proposed(b.Next(), "x")},
-		"no ballot":           {Kind: register.Accept, Value: bare},
-		"version has none":    {Kind: register.Accept, Ballot: b, Value: bare},
-		"two versions":        {Kind: register.Accept, Ballot: b, Value: two},
-		"a message of 9 kind": {Kind: 9, Ballot: b},
+		"nothing":          {},
+		"prepare nothing":  {Kind: register.Prepare},
+		"accept nothing":   {Kind: register.Accept, Ballot: b},
+		"another ballot":   {Kind: register.Accept, Ballot: b, Value: proposed(b.Next(), "x")},
+		"no ballot":        {Kind: register.Accept, Value: bare},
+		"version has none": {Kind: register.Accept, Ballot: b, Value: bare},
+		"two versions":     {Kind: register.Accept, Ballot: b, Value: two},
+		"unknown kind":     {Kind: 9, Ballot: b},
 	} {
 		if _, _, err := s.Acceptor().StartVote(ctx, VoteRequest{Key: key("a", ""), Message: m}); err == nil {
-			t.Errorf("%s: taken", name)
+			t.Errorf("%s: accepted", name)
 		}
 	}
 	for _, state := range []causal.State{bare, two} {
 		if err := s.Merge(ctx, []MergeRequest{{Key: key("a", ""), Policy: causal.Linear,
 			State: state}})[0]; err == nil {
-			t.Error("a state without order was merged")
+			t.Error("merged a state without exactly one ballot")
 		}
 	}
 	if _, _, err := s.Put(ctx, PutRequest{Key: key("a", ""), Policy: causal.Linear, Write: s.write("x")}); err == nil {
-		t.Error("a put was taken that nobody has voted for")
+		t.Error("a linearizable put bypassed Paxos")
 	}
 	s.wantRegister(t, key("a", ""), causal.Ballot{}, causal.Ballot{}, false, "")
 }
@@ -668,12 +668,12 @@ func TestLinearizableDirFormat(t *testing.T) {
 		s = open(t, fs)
 		text := identityText(t, fs)
 		if !bytes.HasPrefix(text, []byte(identityTitle+"format: 1\n")) || s.Identity().Format != 1 {
-			t.Fatalf("%s: older versions refuse\n%s", name, text)
+			t.Fatalf("%s: want format 1, got\n%s", name, text)
 		}
 		must(t, first(s))
 		must(t, first(s))
 		if text = identityText(t, fs); !bytes.HasPrefix(text, []byte(identityTitle+"format: 2\n")) {
-			t.Fatalf("%s: older versions take\n%s", name, text)
+			t.Fatalf("%s: want format 2, got\n%s", name, text)
 		}
 		afterCrash(t, fs, func(t *testing.T, s *testStore) {
 			wantValues(t, s.get(t, k), "x")
@@ -753,7 +753,7 @@ func runRegisterModel(t *testing.T, seed uint64) {
 			fs = clone
 			s = open(t, fs)
 		}
-		same(step, "look", i, s.queryRegister(t, k), register.Answer[causal.State]{Granted: true, Register: *r})
+		same(step, "query", i, s.queryRegister(t, k), register.Answer[causal.State]{Granted: true, Register: *r})
 	}
 	s.storedPromises(t)
 	s.checkTrees(t)
@@ -767,15 +767,15 @@ func TestStoredWithoutVoteIsReported(t *testing.T) {
 		t.Helper()
 		for range 2 { // from the disk, and from memory
 			if _, is, _, err := s.StartGetDigest(k); err != nil || is != late {
-				t.Errorf("the digest is late: %t, %v; want %t", is, err, late)
+				t.Errorf("StartGetDigest: stored without vote: %t, %v; want %t", is, err, late)
 			}
 			if _, is, _, err := s.StartGet(k, 0); err != nil || is != late {
-				t.Errorf("the state is late: %t, %v; want %t", is, err, late)
+				t.Errorf("StartGet: stored without vote: %t, %v; want %t", is, err, late)
 			}
 		}
 		for _, digestOnly := range []bool{false, true} {
 			if _, _, _, ok := s.GetCached(k, digestOnly); ok == late {
-				t.Errorf("it is told from memory: %t, and it is late: %t", ok, late)
+				t.Errorf("served from the cache: %t, stored without vote: %t", ok, late)
 			}
 		}
 	}
@@ -788,7 +788,7 @@ func TestStoredWithoutVoteIsReported(t *testing.T) {
 		sh.evictStep()
 		sh.mu.Unlock()
 		if _, _, _, ok := s.GetCached(k, true); ok {
-			t.Fatal("its digest is left in memory, which can't say that it is late")
+			t.Fatal("eviction left a cached digest without the StoredWithoutVote flag")
 		}
 	}
 	want(true)

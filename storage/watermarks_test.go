@@ -60,7 +60,7 @@ func TestWatermarksSurviveRestart(t *testing.T) {
 	}
 	for _, wrong := range []Watermarks{{Group: 3, Partition: 16}, {Group: 0, Partition: 1}, {Group: 3, Partition: -1}} {
 		if err := s.WatermarkStore().Set(context.Background(), testBits, []Watermarks{wrong}); err == nil {
-			t.Errorf("%+v was taken", wrong)
+			t.Errorf("%+v was accepted", wrong)
 		}
 	}
 }
@@ -97,7 +97,7 @@ func TestGCThresholdRejectsOldVersions(t *testing.T) {
 	s.merge(t, MergeRequest{Key: k, State: old.WithWatermarksFrom(causal.State{Floor: level}), Group: 3, Sync: true})
 	wantValues(t, s.get(t, k), "old")
 	if got := s.get(t, k); got.Floor != 0 || got.PurgeLevel != 0 {
-		t.Fatalf("an item keeps claims of its own: %+v", got)
+		t.Fatalf("watermarks were stored with the item: %+v", got)
 	}
 	s.checkTrees(t)
 	// A rebuilding owner drops versions that other replicas report as purged.
@@ -204,7 +204,7 @@ func TestPurge(t *testing.T) {
 	s.delete(t, owed)
 	must(t, s.HintStore().Add(context.Background(), owed, node(9), 1))
 	if got := s.purge(t); got != (PurgeStats{}) {
-		t.Fatalf("purged without a claim: %+v", got)
+		t.Fatalf("purged without watermarks: %+v", got)
 	}
 	level := s.advanceClock(t, 30*time.Second)
 	s.setWatermarks(t, deleted, level, level, false)
@@ -221,12 +221,12 @@ func TestPurge(t *testing.T) {
 		t.Fatalf("got %+v", got)
 	}
 	if got := s.purge(t); got.Items != 0 || got.LeavesScanned != 1 {
-		t.Fatalf("the item that is owed is looked at again, and stays: %+v", got)
+		t.Fatalf("want the hinted item to be rescanned and kept: %+v", got)
 	}
 	wantValues(t, s.get(t, overwritten), "2")
 	wantValues(t, s.get(t, plain), "1")
 	if !s.get(t, overwritten).Versions[0].Past.IsZero() || len(s.get(t, owed).Versions) != 1 {
-		t.Fatal("a past stays, or a hint has gone")
+		t.Fatal("the causal history was not purged, or the hinted item was")
 	}
 	hints, err := s.HintStore().List(node(9), nil, 10)
 	must(t, err)
@@ -262,7 +262,7 @@ func TestPurgedTombstoneIsNotReimported(t *testing.T) {
 	written := s.engine.db.Metrics().WAL.BytesIn
 	s.merge(t, MergeRequest{Key: k, State: theirs.WithWatermarksFrom(causal.State{Floor: level}), Group: 3, Sync: true})
 	if len(s.get(t, k).Versions) != 0 || s.engine.db.Metrics().WAL.BytesIn != written {
-		t.Fatal("it was")
+		t.Fatal("the purged tombstone was written again")
 	}
 }
 

@@ -61,7 +61,7 @@ func TestCrashDuringWipe(t *testing.T) {
 			t.Errorf("crash %d: the new node has data of the old one: %+v", i, now)
 		}
 		if _, err := fs.Stat("/data/node/audit.log"); err != nil {
-			t.Errorf("crash %d: a file that is not of the storage: %v", i, err)
+			t.Errorf("crash %d: an unrelated file is missing: %v", i, err)
 		}
 		mustClose(t, s)
 		if last := i == len(left)-1; last && now.NodeID == id {
@@ -96,6 +96,6 @@ func TestWipeRejectsWrongOrOpenDirectory(t *testing.T) {
 	s = open(t, fs)
 	wantValues(t, s.get(t, key("cart", "1")), "book")
 	if _, err := fs.Stat("/data/node/" + wipeMarkerFile); err == nil {
-		t.Error("the second name of the identity stays")
+		t.Error("Open did not remove the wipe marker")
 	}
 }

@@ -82,7 +82,7 @@ func TestAuditLog(t *testing.T) {
 		}
 		a.Info("audit", "event", event)
 		if err := a.Close(); err != nil || a.Dropped() > 0 {
-			t.Fatalf("%v, %d lines are lost", err, a.Dropped())
+			t.Fatalf("Close: %v, %d lines dropped", err, a.Dropped())
 		}
 	}
 	for file, event := range map[string]string{path: "two", path + ".taken": "one"} {
@@ -107,7 +107,7 @@ func TestAuditLogOnAFullDisk(t *testing.T) {
 		t.Error(err)
 	}
 	if a.Dropped() != 10 || strings.Count(log.String(), "failed to write the audit log") != 1 {
-		t.Errorf("%d lines are lost, and the log says: %s", a.Dropped(), log.String())
+		t.Errorf("%d lines dropped; server log: %s", a.Dropped(), log.String())
 	}
 }
 

@@ -74,7 +74,7 @@ func TestReferencedMetricsExist(t *testing.T) {
 		}
 		for _, name := range metricName.FindAllString(string(text), -1) {
 			if !strings.Contains(there, "`"+name+"`") && !strings.Contains(there, "`"+suffix.ReplaceAllString(name, "")+"` | histogram") {
-				t.Errorf("%s names %s, which there isn't", page, name)
+				t.Errorf("%s mentions unknown metric %s", page, name)
 			}
 		}
 	}
@@ -104,7 +104,7 @@ func table(t *testing.T) []byte {
 		rows = fmt.Appendf(rows, "| `%s` | %s | %s| %s |\n", f.GetName(), strings.ToLower(f.GetType().String()), strings.TrimLeft(labels, " "), f.GetHelp())
 	}
 	if all := describedNames(m); !slices.Equal(names, all) {
-		t.Fatalf("filled %v of %v", names, all)
+		t.Fatalf("populated metrics are %v, want %v", names, all)
 	}
 	return rows
 }

@@ -46,6 +46,6 @@ func TestLogBuffer(t *testing.T) {
 		t.Errorf("%d bytes are kept", len(got))
 	}
 	if !log.Enabled(t.Context(), slog.LevelInfo) || log.Enabled(t.Context(), slog.LevelDebug) {
-		t.Error("it is enabled for other levels than the log")
+		t.Error("the buffered logger's level differs from the underlying logger's")
 	}
 }

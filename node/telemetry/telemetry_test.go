@@ -153,7 +153,7 @@ func TestMetricsAreServed(t *testing.T) {
 	m.RecordClientClockRejection()
 	m.RecordDuplicatePut()
 	if code, body := get(t, addr, "/metrics"); code != http.StatusOK || strings.Contains(body, "starling_hints{") {
-		t.Errorf("before there is anything to sample: %d", code)
+		t.Errorf("/metrics before SetSource: status %d, want 200 without hint metrics", code)
 	}
 	m.SetSource(fixedSource{
 		Node: Node{Ready: true, Epoch: 7, ClockAhead: 20 * time.Millisecond, RequestsInFlight: 3,

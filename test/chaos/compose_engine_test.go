@@ -27,7 +27,7 @@ func (s *composeFixture) awaitHealthy() {
 		return nil
 	})
 	if said := s.docker("exec", s.ids[0], "/starling", "health"); said != "ready" {
-		s.Errorf("starling health says %q", said)
+		s.Errorf("starling health printed %q", said)
 	}
 }
 
@@ -71,7 +71,7 @@ func (s *composeFixture) checkUnprivileged() {
 		"CapPrm:\t0000000000000000", "CapEff:\t0000000000000000", "CapBnd:\t0000000000000000",
 	} {
 		if !strings.Contains(string(status), line+"\n") {
-			s.Errorf("the kernel does not say %q of a node:\n%s", line, status)
+			s.Errorf("the node's /proc status lacks %q:\n%s", line, status)
 		}
 	}
 }
@@ -88,7 +88,7 @@ func (s *composeFixture) hostPID(i int) (pid int, ok bool) {
 	environ, _ := os.ReadFile(fmt.Sprintf("/proc/%d/environ", pid))
 	ours := "STARLING_CLIENT_ADVERTISE=127.0.0.1:" + portOf(s.nodeAddrs[i].Client) + "\x00"
 	if string(line) != "/starling\x00server\x00" || !strings.Contains(string(environ), ours) {
-		s.Logf("left out: the process of %s can't be seen from here", nodeName(i))
+		s.Logf("skipped: the process of %s is not visible from this host", nodeName(i))
 		return 0, false
 	}
 	return pid, true
@@ -105,7 +105,7 @@ func (s *composeFixture) crash(i int) {
 	s.eventually(nodeName(i)+" is started again", func(context.Context) error {
 		count, err := docker("inspect", "-f", "{{.RestartCount}} {{.State.Running}}", s.ids[i])
 		if err == nil && count != "1 true" {
-			err = fmt.Errorf("restarts, and whether it runs: %s", count)
+			err = fmt.Errorf("restart count and running state: %s", count)
 		}
 		return err
 	})

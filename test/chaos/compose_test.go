@@ -52,7 +52,7 @@ type composeFixture struct {
 func TestShippedCluster(t *testing.T) {
 	long.Test(t)
 	if err := CheckEngine(t.Context()); err != nil {
-		t.Skipf("there is nothing to run containers with: %v", err)
+		t.Skipf("no container engine is available: %v", err)
 	}
 	s := startComposeFixture(t)
 	s.logStep("started")
@@ -61,23 +61,23 @@ func TestShippedCluster(t *testing.T) {
 	s.logStep("written and read")
 	s.checkUnprivileged()
 	s.awaitHealthy()
-	s.logStep("confined and healthy")
+	s.logStep("unprivileged and healthy")
 
 	const unplugged, killed = 3, 4
 	s.must(s.plug(unplugged, s.ids[unplugged], false))
 	s.docker("kill", "-s", "KILL", s.ids[killed])
-	s.readAll("with two nodes away", client.Quorum)
+	s.readAll("with two nodes down", client.Quorum)
 	s.write("meanwhile", 40)
-	s.readAll("written with two nodes away", client.Quorum)
+	s.readAll("written with two nodes down", client.Quorum)
 	s.awaitHints()
-	s.logStep("written and read with two nodes away")
+	s.logStep("written and read with two nodes down")
 
 	s.must(s.plug(unplugged, s.ids[unplugged], true))
 	s.ensureUp()
 	_, err := workload.WaitForHandoff(s.Context(), s.client, composeStepTimeout)
 	s.must(err)
 	s.readOwners()
-	s.logStep("handed over")
+	s.logStep("hints delivered")
 	s.crash(1)
 	s.logStep("crashed")
 
@@ -96,7 +96,7 @@ func TestShippedCluster(t *testing.T) {
 func TestShippedClusterWithTLS(t *testing.T) {
 	long.Test(t)
 	if err := CheckEngine(t.Context()); err != nil {
-		t.Skipf("there is nothing to run containers with: %v", err)
+		t.Skipf("no container engine is available: %v", err)
 	}
 	p, err := newProject(t.Context(), t.TempDir(), "starling-tls")
 	if err != nil {
@@ -232,7 +232,7 @@ func (s *composeFixture) ensureUp() {
 	ids, err := s.up()
 	s.must(err)
 	if s.ids != nil && !slices.Equal(s.ids, ids) {
-		s.Errorf("up made new containers: %v, and not %v", ids, s.ids)
+		s.Errorf("compose up created new containers: %v, want %v", ids, s.ids)
 	}
 	s.ids = ids
 	s.awaitNodesReady()

@@ -45,7 +45,7 @@ func (s *composeFixture) readAll(when string, level client.Level) {
 		}
 		out, err := s.starling("get", "before-by-hand")
 		if err == nil && out != "before" {
-			s.Fatalf("%s: starling get says %q", when, out)
+			s.Fatalf("%s: starling get printed %q", when, out)
 		}
 		return err
 	})
@@ -83,7 +83,7 @@ func (s *composeFixture) readOwners() {
 // would not exercise hinted handoff.
 func (s *composeFixture) awaitHints() {
 	s.Helper()
-	s.eventually("hints are kept", func(ctx context.Context) error {
+	s.eventually("hints are stored", func(ctx context.Context) error {
 		h, err := s.client.Hints(ctx, client.Timeout(callTimeout))
 		if err != nil {
 			return err
@@ -93,6 +93,6 @@ func (s *composeFixture) awaitHints() {
 				return nil
 			}
 		}
-		return errors.New("nobody keeps any")
+		return errors.New("no node has hints")
 	})
 }

@@ -44,12 +44,12 @@ func TestProcesses(t *testing.T) {
 	}
 	for i := range cluster.Size() {
 		if cluster.Running(i) {
-			t.Errorf("%s runs after the end", nodeName(i))
+			t.Errorf("%s is still running after the run", nodeName(i))
 		}
 	}
 	for _, f := range run.Finals {
 		if owners := slices.DeleteFunc(slices.Clone(f.Copies), func(c history.Copy) bool { return !c.Owner }); len(owners) != workload.Replicas {
-			t.Errorf("%v: %d copies of owners were looked at, want %d", f.Key, len(owners), workload.Replicas)
+			t.Errorf("%v: inspected %d owner replicas, want %d", f.Key, len(owners), workload.Replicas)
 		}
 	}
 	file := filepath.Join(t.TempDir(), "history.gz")
@@ -156,7 +156,7 @@ func TestReport(t *testing.T) {
 	}
 	want := []impact{{overlapped: 2, refused: 1, unknown: 1, slow: 1, slowest: 3 * second}, {overlapped: 1, slowest: second}}
 	if got := faultImpacts(ops, faults); !slices.Equal(got, want) {
-		t.Errorf("touched %+v, want %+v", got, want)
+		t.Errorf("impacts %+v, want %+v", got, want)
 	}
 	var out bytes.Buffer
 	if err := writeReport(&out, ops, faults); err != nil {

@@ -130,7 +130,7 @@ func TestCorruptionFaultsDoNotOverlap(t *testing.T) {
 				continue
 			}
 			if e.At < sound {
-				t.Errorf("seed %d: %v begins at %v, and %v is when copies are good again", seed, e, e.At, sound)
+				t.Errorf("seed %d: %v begins at %v, before the previous corruption is repaired at %v", seed, e, e.At, sound)
 			}
 			sound = e.At + e.For + corruptionGap
 		}

@@ -21,10 +21,10 @@ func TestRetentionAndLogRateLimit(t *testing.T) {
 			s.Add(&pb.SlowRequest{Node: "n1", Op: "get", Bucket: fmt.Sprint("b", i), DurationUs: 2e6, Token: 255})
 		}
 		if lines := strings.Count(log.String(), "\n"); lines != linesPerSecond {
-			t.Errorf("%d lines in a moment", lines)
+			t.Errorf("logged %d lines in one second", lines)
 		}
 		if list := s.List(); len(list) != maxRequests || list[0].GetBucket() != fmt.Sprint("b", requests-1) || list[maxRequests-1].GetBucket() != "b20" {
-			t.Errorf("%d are kept, from %v", len(list), list[0])
+			t.Errorf("retained %d requests, starting with %v", len(list), list[0])
 		}
 		time.Sleep(time.Second)
 		s.Add(&pb.SlowRequest{Node: "n1", Op: "put", DurationUs: 2e6})

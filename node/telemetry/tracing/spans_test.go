@@ -63,7 +63,7 @@ func TestSpans(t *testing.T) {
 			from, to := time.Unix(0, int64(s.StartTimeUnixNano)).Sub(ended).Microseconds()+900, time.Unix(0, int64(s.EndTimeUnixNano)).Sub(ended).Microseconds()+900
 			names = append(names, strings.Join([]string{ids[string(s.ParentSpanId)], s.Name, time.Duration(from * 1000).String(), time.Duration(to * 1000).String(), s.GetStatus().GetMessage()}, ","))
 			if string(s.TraceId) != string(spans[0].TraceId) || len(s.TraceId) != 16 || len(s.SpanId) != 8 {
-				t.Errorf("%s is of another trace", s.Name)
+				t.Errorf("span %s has a wrong trace ID or span ID", s.Name)
 			}
 		}
 		if got, want := strings.Join(names, "\n"), `caller,put carts,0s,900µs,
@@ -74,7 +74,7 @@ coordinate,write n3,110µs,800µs,`; got != want {
 			t.Errorf("%s\nwant\n%s", got, want)
 		}
 		if of := hex.EncodeToString(spans[0].TraceId); (of == header[3:35]) != from.sampled || len(spans[0].ParentSpanId) > 0 != from.sampled {
-			t.Errorf("trace %s of %v", of, from.sampled)
+			t.Errorf("unexpected trace ID %s or parent span (parent sampled: %v)", of, from.sampled)
 		}
 	}
 }
@@ -91,7 +91,7 @@ func TestShouldSample(t *testing.T) {
 		}
 	}
 	if followed < maxParentSampledPerSecond || followed > 2*maxParentSampledPerSecond {
-		t.Errorf("%d callers are followed at once", followed)
+		t.Errorf("sampled %d requests with a sampled parent, want about the per-second limit", followed)
 	}
 }
 
@@ -159,7 +159,7 @@ func TestCollectorUnreachable(t *testing.T) {
 		select {
 		case <-done:
 		case <-time.After(drainTimeout + sendTimeout/2):
-			t.Error("the exporter does not end")
+			t.Error("the exporter did not stop")
 		}
 		if sent, dropped := e.Counts(); sent != 0 || dropped != many {
 			t.Errorf("%s: %d sent, %d dropped", addr, sent, dropped)

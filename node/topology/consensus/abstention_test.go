@@ -34,17 +34,17 @@ func TestAbstention(t *testing.T) {
 	if err := a.begin(disk); err != nil {
 		t.Fatal(err)
 	}
-	want("nobody has told", 9, true)
+	want("no epoch reports", 9, true)
 	restart()
-	want("nobody has told, after a restart", 9, true)
+	want("no epoch reports, after a restart", 9, true)
 	highest, known = 4, true
-	want("a majority has told", 3, true)
+	want("a majority has reported", 3, true)
 	known, highest = false, 0
 	restart()
-	want("one was decided", 5, true)
-	want("two were decided", 6, false)
+	want("one more epoch committed", 5, true)
+	want("two more epochs committed", 6, false)
 	disk[abstainMetaKey] = []byte("short")
 	if err := (&abstention{}).load(disk); err == nil {
-		t.Error("a damaged document was taken")
+		t.Error("load accepted a corrupt record")
 	}
 }

@@ -80,7 +80,7 @@ func TestCompetingProposers(t *testing.T) {
 				}
 			}
 			if winners != 1 {
-				t.Fatalf("seed %d: %d have won: %v", seed, winners, errs)
+				t.Fatalf("seed %d: %d winners, want 1: %v", seed, winners, errs)
 			}
 			for i := range wishes {
 				if !equal(w.epoch(i), decided) {
@@ -112,29 +112,29 @@ func TestMinority(t *testing.T) {
 			}
 		}
 		if raw, err := w.nodes[0].store.Meta(acceptorRecordName); raw != nil || err != nil {
-			t.Error("a refusal has left a promise")
+			t.Error("a rejected proposal stored a promise")
 		}
 		w.withLock(func() { w.partitioned, w.dead = w.dead, w.partitioned })
 		for _, at := range []int{0, 5} {
 			start := time.Now()
 			_, err := w.propose(at, e, 10*time.Second)
 			if !errors.Is(err, ErrOutcomeUnknown) || !errors.Is(err, context.DeadlineExceeded) || time.Since(start) > 11*time.Second {
-				t.Errorf("node %d, cut off: %v after %v", at, err, time.Since(start))
+				t.Errorf("node %d, partitioned: %v after %v", at, err, time.Since(start))
 			}
 		}
 		if w.epoch(0).Number != 0 || w.epoch(1).Number != 0 {
-			t.Error("a minority has decided")
+			t.Error("a minority committed an epoch")
 		}
 		w.withLock(func() { clear(w.partitioned); w.partitioned[nodeID(0)] = true })
 		other := w.begin(w.epoch(2), 2, 3)
 		if _, err := w.propose(3, other, time.Minute); err != nil && !errors.Is(err, ErrProposalLost) {
-			t.Errorf("the majority: %v", err)
+			t.Errorf("proposal by the majority: %v", err)
 		}
 		// The previously partitioned node learns the chosen epoch when it proposes.
 		w.withLock(func() { clear(w.partitioned) })
 		if _, err := w.propose(0, e, time.Minute); !equal(w.epoch(0), w.epoch(3)) || err != nil &&
 			!errors.Is(err, ErrProposalLost) {
-			t.Errorf("the one that was away: %v", err)
+			t.Errorf("proposal by the previously partitioned node: %v", err)
 		}
 	})
 }
@@ -154,7 +154,7 @@ func TestMemberDown(t *testing.T) {
 		}
 		w.withLock(func() { clear(w.dead); w.dead[nodeID(1)] = true })
 		if w.epoch(2).Number != 0 {
-			t.Fatal("it was not away")
+			t.Fatal("node 2 learned an epoch while it was down")
 		}
 		third := must(aborted.Begin(layout(t, aborted.Base, 1, 1, 2)))
 		if _, err := w.propose(0, third, time.Minute); err != nil || w.epoch(0).Number != 3 {
@@ -163,7 +163,7 @@ func TestMemberDown(t *testing.T) {
 		// A node that proposes for an epoch number that is already decided learns the winner.
 		w.withLock(func() { clear(w.dead) })
 		if w.epoch(1).Number >= 3 {
-			t.Fatal("node 1 was not away")
+			t.Fatal("node 1 learned an epoch while it was down")
 		}
 		late := must(aborted.Begin(layout(t, aborted.Base, 1, 0, 2)))
 		if _, err := w.propose(1, late, time.Minute); !errors.Is(err, ErrProposalLost) || w.epoch(1).Number != 3 {
@@ -181,13 +181,13 @@ func TestAbstaining(t *testing.T) {
 		e := w.begin(w.epoch(0), 0, 1)
 		ask := &pb.Decide{Step: pb.Decide_STEP_PREPARE, Instance: 1, Counter: 1}
 		if _, err := w.nodes[0].d.Handle(t.Context(), nodeID(1), ask); !errors.Is(err, ErrAbstains) {
-			t.Errorf("asked: %v", err)
+			t.Errorf("prepare: got %v, want ErrAbstains", err)
 		}
 		if got, err := w.propose(0, e, time.Minute); err != nil || !equal(got, e) {
-			t.Errorf("its own wish: %v", err)
+			t.Errorf("proposal by the abstaining node: %v", err)
 		}
 		if raw, _ := w.nodes[0].store.Meta(acceptorRecordName); raw != nil {
-			t.Error("it has promised something")
+			t.Error("the abstaining node stored a promise")
 		}
 		w.withLock(func() { w.nodes[1].abstains, w.nodes[2].abstains = true, true })
 		if _, err := w.propose(0, must(e.Abort()), 5*time.Second); !errors.Is(err, ErrOutcomeUnknown) {
@@ -211,7 +211,7 @@ func TestCloseDuringProposal(t *testing.T) {
 		defer cancel()
 		_, err := w.nodes[0].d.Propose(ctx, w.begin(w.epoch(0), 0, 2))
 		if !errors.Is(err, context.DeadlineExceeded) || errors.Is(err, ErrOutcomeUnknown) {
-			t.Errorf("behind another at the same node: %v", err)
+			t.Errorf("proposal queued behind another on the same node: %v", err)
 		}
 		w.nodes[0].d.Close()
 		if err := <-done; !errors.Is(err, ErrOutcomeUnknown) || !errors.Is(err, ErrClosed) {
@@ -240,7 +240,7 @@ func TestRecordForLaterInstance(t *testing.T) {
 		w.start(1)
 		ask := &pb.Decide{Step: pb.Decide_STEP_PREPARE, Instance: 3, Counter: 1 << 30}
 		if _, err := w.nodes[1].d.Handle(t.Context(), nodeID(2), ask); !errors.Is(err, paxos.ErrInvalidConfig) {
-			t.Errorf("too old a document: %v", err)
+			t.Errorf("prepare with stale metadata: %v", err)
 		}
 		if _, err := w.nodes[1].m.SyncWith(t.Context(), nodeID(0)); err != nil {
 			t.Fatal(err)

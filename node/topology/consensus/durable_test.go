@@ -61,7 +61,7 @@ func TestCrashes(t *testing.T) {
 				w.withLock(func() { clear(w.dead) })
 				if err == nil && !equal(got, mine) || err != nil && !errors.Is(err, ErrOutcomeUnknown) &&
 					!errors.Is(err, ErrAcceptorStopped) {
-					t.Fatalf("the first: %v", err)
+					t.Fatalf("first proposal: %v", err)
 				}
 				rival := 2
 				if c.node == 2 {
@@ -69,10 +69,10 @@ func TestCrashes(t *testing.T) {
 				}
 				_, lost := w.propose(rival, theirs, time.Minute)
 				if lost != nil && !errors.Is(lost, ErrProposalLost) {
-					t.Fatalf("the second: %v", lost)
+					t.Fatalf("second proposal: %v", lost)
 				}
 				if err == nil && lost == nil {
-					t.Fatal("both have won")
+					t.Fatal("both proposals won")
 				}
 				decided := w.epoch(rival)
 				time.Sleep(5 * time.Second)
@@ -96,7 +96,7 @@ func TestCrashes(t *testing.T) {
 		})
 	}
 	if want := len(crashPoints()); crashed != want {
-		t.Errorf("%d of %d runs came to their crash", crashed, want)
+		t.Errorf("only %d of %d runs reached their crash point", crashed, want)
 	}
 }
 

@@ -60,7 +60,7 @@ func largestEpoch(t *testing.T, number uint64) []byte {
 func TestLargestEpoch(t *testing.T) {
 	b := largestEpoch(t, 1<<34)
 	if e, err := ring.DecodeEpoch(b); err != nil || e.Number != 1<<34 {
-		t.Fatalf("it is no epoch: %v", err)
+		t.Fatalf("failed to decode the epoch: %v", err)
 	}
 	t.Logf("%d bytes", len(b))
 	if len(b) > paxos.MaxValueBytes {
@@ -68,12 +68,12 @@ func TestLargestEpoch(t *testing.T) {
 	}
 	const rest = 4 << 20 // the remaining cluster metadata: 4,096 nodes and 4,096 buckets
 	if paxos.MaxValueBytes+rest > metadata.MaxDocumentBytes {
-		t.Error("no room for it in a document")
+		t.Error("the largest Paxos value does not fit in the cluster metadata")
 	}
 	if metadata.MaxDocumentBytes > storage.MaxMetaSize {
-		t.Error("no room for a document on disk")
+		t.Error("the largest cluster metadata does not fit on disk")
 	}
 	if 2*metadata.MaxDocumentBytes > transport.MaxMessageBytes {
-		t.Error("no room for it in a message")
+		t.Error("the largest cluster metadata does not fit twice in a message")
 	}
 }

@@ -222,7 +222,7 @@ func deliver[Reply proto.Message](
 	reply, err := handle(ctx, at)
 	if twice {
 		if _, failed := handle(ctx, at); failed != nil && err == nil && ctx.Err() == nil {
-			w.t.Errorf("a doubled message: %v", failed)
+			w.t.Errorf("duplicated request: %v", failed)
 		}
 	}
 	if at.crashStore.down() {

@@ -23,19 +23,19 @@ func TestHandleRejectsInvalidRequests(t *testing.T) {
 			from ring.NodeID
 			req  *pb.Decide
 		}{
-			"nothing":       {nodeID(1), &pb.Decide{}},
-			"nobody":        {ring.NodeID{}, &pb.Decide{Step: 1, Instance: 1, Counter: 1}},
-			"unknown step":  {nodeID(1), &pb.Decide{Step: 9, Instance: 1, Counter: 1}},
-			"no counter":    {nodeID(1), &pb.Decide{Step: 1, Instance: 1}},
-			"instance 0":    {nodeID(1), &pb.Decide{Step: 1, Counter: 1}},
-			"high counter":  {nodeID(1), &pb.Decide{Step: 1, Instance: 1, Counter: 1 << 63}},
-			"stranger":      {nodeID(3), &pb.Decide{Step: 1, Instance: 1, Counter: 1}},
-			"no value":      {nodeID(1), &pb.Decide{Step: 2, Instance: 1, Counter: 1}},
-			"garbage":       {nodeID(1), &pb.Decide{Step: 2, Instance: 1, Counter: 1, Value: []byte("garbage")}},
-			"a large value": {nodeID(1), &pb.Decide{Step: 2, Instance: 1, Counter: 1, Value: make([]byte, paxos.MaxValueBytes+1)}},
-			"no successor":  {nodeID(1), &pb.Decide{Step: 2, Instance: 1, Counter: 1, Value: ring.AppendEpoch(nil, must(good.Abort()))}},
-			"the present":   {nodeID(1), &pb.Decide{Step: 2, Instance: 1, Counter: 1, Value: ring.AppendEpoch(nil, w.epoch(0))}},
-			"a stranger's":  {nodeID(3), &pb.Decide{Step: 2, Instance: 1, Counter: 1, Value: encoded}},
+			"empty request":             {nodeID(1), &pb.Decide{}},
+			"zero sender ID":            {ring.NodeID{}, &pb.Decide{Step: 1, Instance: 1, Counter: 1}},
+			"unknown step":              {nodeID(1), &pb.Decide{Step: 9, Instance: 1, Counter: 1}},
+			"no counter":                {nodeID(1), &pb.Decide{Step: 1, Instance: 1}},
+			"instance 0":                {nodeID(1), &pb.Decide{Step: 1, Counter: 1}},
+			"high counter":              {nodeID(1), &pb.Decide{Step: 1, Instance: 1, Counter: 1 << 63}},
+			"prepare from a non-member": {nodeID(3), &pb.Decide{Step: 1, Instance: 1, Counter: 1}},
+			"no value":                  {nodeID(1), &pb.Decide{Step: 2, Instance: 1, Counter: 1}},
+			"garbage":                   {nodeID(1), &pb.Decide{Step: 2, Instance: 1, Counter: 1, Value: []byte("garbage")}},
+			"a large value":             {nodeID(1), &pb.Decide{Step: 2, Instance: 1, Counter: 1, Value: make([]byte, paxos.MaxValueBytes+1)}},
+			"not the next epoch":        {nodeID(1), &pb.Decide{Step: 2, Instance: 1, Counter: 1, Value: ring.AppendEpoch(nil, must(good.Abort()))}},
+			"current epoch":             {nodeID(1), &pb.Decide{Step: 2, Instance: 1, Counter: 1, Value: ring.AppendEpoch(nil, w.epoch(0))}},
+			"accept from a non-member":  {nodeID(3), &pb.Decide{Step: 2, Instance: 1, Counter: 1, Value: encoded}},
 		} {
 			if reply, err := d.Handle(t.Context(), c.from, c.req); !errors.Is(err, ErrInvalidRequest) &&
 				!errors.Is(err, paxos.ErrInvalidRequest) || reply != nil {
@@ -43,21 +43,21 @@ func TestHandleRejectsInvalidRequests(t *testing.T) {
 			}
 		}
 		if raw, _ := w.nodes[0].store.Meta(acceptorRecordName); raw != nil {
-			t.Error("something was promised")
+			t.Error("an invalid request stored a promise")
 		}
 		for _, raw := range [][]byte{nil, []byte("garbage"), make([]byte, paxos.MaxValueBytes+1)} {
 			if _, err := d.HandlePropose(t.Context(), &pb.ProposeEpoch{Value: raw}); !errors.Is(err,
 				ErrInvalidRequest) {
-				t.Errorf("a wish of %d bytes: %v", len(raw), err)
+				t.Errorf("invalid proposal of %d bytes: %v", len(raw), err)
 			}
 		}
 		reply, err := w.nodes[3].d.HandlePropose(t.Context(), &pb.ProposeEpoch{Value: encoded})
 		if err != nil || reply.GetOutcome() != pb.ProposeEpochReply_OUTCOME_ELSEWHERE {
-			t.Errorf("a wish handed to who is no acceptor: %v, %v", reply, err)
+			t.Errorf("proposal forwarded to a non-acceptor: %v, %v", reply, err)
 		}
 		reply, err = d.HandlePropose(t.Context(), &pb.ProposeEpoch{Value: ring.AppendEpoch(nil, must(good.Abort()))})
 		if err != nil || reply.GetOutcome() != pb.ProposeEpochReply_OUTCOME_INVALID {
-			t.Errorf("a wish that can't follow: %v, %v", reply, err)
+			t.Errorf("proposal of an invalid successor epoch: %v, %v", reply, err)
 		}
 		for at := range 4 {
 			if _, err := w.propose(at, must(good.Abort()), time.Second); !errors.Is(err, ring.ErrInvalidTransition) {
@@ -96,7 +96,7 @@ func TestInvalidReplies(t *testing.T) {
 			got, err := d.callAcceptor(ctx, &proposal{epoch: e, value: ring.AppendEpoch(nil, e), instance: in}, id, step)
 			cancel()
 			if err == nil && !(got.Kind == paxos.Accepted && m.GetCounter() == 2) {
-				t.Errorf("answer %d: taken as %+v", i, got)
+				t.Errorf("invalid reply %d was accepted as %+v", i, got)
 			}
 		}
 	})

@@ -29,7 +29,7 @@ func TestMembershipChangeKeepsBuckets(t *testing.T) {
 		defer cancel()
 		if _, _, err := w.nodes[1].m.Catalog().Create(ctx, &pb.Bucket{Name: "open", N: 1}); !errors.Is(err,
 			metadata.ErrNoMajority) {
-			t.Fatalf("create while cut off: %v", err)
+			t.Fatalf("create while partitioned: %v", err)
 		}
 		w.withLock(func() { clear(w.partitioned) })
 		known, _, err := w.nodes[0].m.Catalog().Create(t.Context(), &pb.Bucket{Name: "known", N: 2})
@@ -44,11 +44,11 @@ func TestMembershipChangeKeepsBuckets(t *testing.T) {
 		for _, i := range []int{2, 3, 4} {
 			snap := w.nodes[i].m.Snapshot()
 			if b, ok := snap.Bucket("known"); !ok || b.ID != known.ID || snap.Epoch.Number != 2 {
-				t.Errorf("node %d, at %d, does not know what was there", i, snap.Epoch.Number)
+				t.Errorf("node %d at epoch %d: want epoch 2 and the existing bucket", i, snap.Epoch.Number)
 			}
 		}
 		if _, _, err := w.nodes[3].m.Catalog().Create(t.Context(), &pb.Bucket{Name: "known", N: 1}); !errors.Is(err, metadata.ErrBucketExists) {
-			t.Errorf("a rival creation under the new members: %v", err)
+			t.Errorf("duplicate create after the membership change: %v", err)
 		}
 	})
 }
@@ -69,7 +69,7 @@ func TestBucketsBeforeRebalance(t *testing.T) {
 		}
 		w.withLock(func() { clear(w.partitioned); w.dead[nodeID(0)] = true })
 		if _, known := w.nodes[2].m.Snapshot().Bucket("late"); known {
-			t.Fatal("it was not away")
+			t.Fatal("node 2 learned of the bucket while it was partitioned")
 		}
 		if _, err := w.propose(2, w.begin(w.epoch(2), 0, 1), time.Minute); err != nil {
 			t.Fatal(err)
@@ -107,7 +107,7 @@ func TestResolveReservations(t *testing.T) {
 			t.Fatal(err)
 		}
 		if b, ok := w.nodes[0].m.Snapshot().Bucket("open"); !ok || b.N != 1 {
-			t.Error("it was not settled")
+			t.Error("the bucket reservation was not resolved")
 		}
 	})
 }
@@ -139,7 +139,7 @@ func TestAcceptedEpochBlocksReservations(t *testing.T) {
 			}
 		}
 		if err := create(); !errors.Is(err, metadata.ErrEpochPending) {
-			t.Errorf("create behind the fence: %v", err)
+			t.Errorf("create while an epoch is pending: %v", err)
 		}
 		w.start(0)
 		if err := create(); !errors.Is(err, metadata.ErrEpochPending) {
@@ -151,7 +151,7 @@ func TestAcceptedEpochBlocksReservations(t *testing.T) {
 			}
 		}
 		if err := create(); err != nil {
-			t.Errorf("create once that is over: %v", err)
+			t.Errorf("create after the epoch is decided: %v", err)
 		}
 	})
 }

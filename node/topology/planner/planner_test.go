@@ -155,42 +155,42 @@ func TestPlanRebalance(t *testing.T) {
 	}
 	again, err := v.PlanRebalance()
 	if err != nil || PlanID(again) != PlanID(begun) || len(PlanID(begun)) != 16 {
-		t.Errorf("the same plan is called %s and %s, %v", PlanID(begun), PlanID(again), err)
+		t.Errorf("the same plan has IDs %s and %s, %v", PlanID(begun), PlanID(again), err)
 	}
 	v.LivenessResponders = []string{"n2"}
 	if _, err := v.PlanRebalance(); !errors.Is(err, ErrNotReady) ||
 		!strings.Contains(err.Error(), "n5 is not yet reachable from n2") {
-		t.Errorf("one that another member has yet to see: %v", err)
+		t.Errorf("new node unreachable from a member: %v", err)
 	}
 	v.LivenessResponders, v.Nodes[4].Ready = nil, false
 	if _, err := v.PlanRebalance(); !errors.Is(err, ErrNotReady) || !strings.Contains(err.Error(), "n5") {
-		t.Errorf("one that is not ready: %v", err)
+		t.Errorf("new node not ready: %v", err)
 	}
 	v.Nodes[4].Ready = true
 	v.Staged[1].Forced = false
 	if _, err := v.PlanRebalance(); !errors.Is(err, ErrRefused) || !strings.Contains(err.Error(), "n3 was dead") {
-		t.Errorf("one that has come back meanwhile: %v", err)
+		t.Errorf("removed node alive again: %v", err)
 	}
 	v.Staged[1].Forced, v.Nodes[7].Alive = true, false
 	if _, err := v.PlanRebalance(); !errors.Is(err, ErrRefused) || !strings.Contains(err.Error(), "n4") {
-		t.Errorf("whose successor is away: %v", err)
+		t.Errorf("replacement node down: %v", err)
 	}
 	v.Nodes[7].Alive, v.Nodes[4].Alive = true, false
 	if _, err := v.PlanRebalance(); !errors.Is(err, ErrRefused) || !strings.Contains(err.Error(), "n5") {
-		t.Errorf("with a new node that is away: %v", err)
+		t.Errorf("new node down: %v", err)
 	}
 	v.Staged = []*pb.RingChange{{Kind: pb.RingChange_KIND_WEIGHT, NodeId: v.Nodes[1].ID[:], Node: "n2", Weight: 1}}
 	if _, err := v.PlanRebalance(); !errors.Is(err, ErrRefused) {
-		t.Errorf("a change of nothing: %v", err)
+		t.Errorf("no-op change: %v", err)
 	}
 	v.Staged = append(v.Staged, &pb.RingChange{Kind: pb.RingChange_KIND_SPLIT, Partitions: 32})
 	if _, err := v.PlanRebalance(); !errors.Is(err, ErrRefused) ||
 		!strings.Contains(err.Error(), "cannot be combined") {
-		t.Errorf("a cut beside another change: %v", err)
+		t.Errorf("split combined with another change: %v", err)
 	}
 	v.Staged = v.Staged[1:]
 	if begun, err := v.PlanRebalance(); err != nil || begun.Partitions() != 32 {
-		t.Errorf("a cut: %v", err)
+		t.Errorf("split: %v", err)
 	}
 }
 

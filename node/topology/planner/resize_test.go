@@ -97,7 +97,7 @@ func TestPlanRebalanceWithResize(t *testing.T) {
 	v.Buckets[0].ID = 21
 	if _, err := v.PlanRebalance(); !errors.Is(err, ErrRefused) ||
 		!strings.Contains(err.Error(), "unstage bucket/levels") {
-		t.Errorf("a bucket that was dropped and made anew: %v", err)
+		t.Errorf("bucket dropped and recreated: %v", err)
 	}
 
 	// A second resize starts from the bucket's current N.
@@ -161,7 +161,7 @@ func TestReplicasByDatacenter(t *testing.T) {
 		v.Staged = append(v.Staged, c)
 		e, err := v.PlanRebalance()
 		if (err == nil) != (test.begun == "") || err != nil && !strings.Contains(err.Error(), test.begun) {
-			t.Errorf("%d: begun: %v, want %q", i, err, test.begun)
+			t.Errorf("%d: PlanRebalance: %v, want %q", i, err, test.begun)
 		}
 		if err == nil && e.NextReplicas(e.Column(11, 3)) != int(c.GetN()) {
 			t.Errorf("%d: N=%d", i, e.NextReplicas(e.Column(11, 3)))

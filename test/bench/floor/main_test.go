@@ -69,7 +69,7 @@ func TestLoad(t *testing.T) {
 	}
 	// Reads of items that were never written fail the run.
 	if _, err := runFloor(t.Context(), "load", "floor", "--addrs", addrs, "--workload", "c", "--duration", "50ms"); err == nil {
-		t.Error("reads of nothing succeed")
+		t.Error("reads of missing items succeeded")
 	}
 }
 
@@ -103,7 +103,7 @@ func TestUsageErrors(t *testing.T) {
 		{"node", "--addrs", "127.0.0.1:1"}, {"load", "floor"}, {"load", "abacus", "--addrs", "127.0.0.1:1"}, {"load"},
 	} {
 		if _, err := runFloor(t.Context(), args...); err == nil {
-			t.Errorf("%v is taken", args)
+			t.Errorf("%v was accepted", args)
 		}
 	}
 }

@@ -213,7 +213,7 @@ func TestTransactions(t *testing.T) {
 	}
 	key := []byte("k")
 	if err := s.Put(t.Context(), 0, key, []byte("x")); err == nil {
-		t.Error("an item was replaced that is not there")
+		t.Error("a conditional put of a missing key succeeded")
 	}
 	err = errors.Join(plain.Put(t.Context(), 0, key, []byte("old")), s.Put(t.Context(), 0, key, []byte("new")))
 	if got, failed := s.Get(t.Context(), 0, key); err != nil || failed != nil || string(got) != "new" {

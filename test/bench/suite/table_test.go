@@ -52,12 +52,12 @@ func TestTable(t *testing.T) {
 		{"just met", []round{roundAtSpeed(1)}, 6, 0},
 		{"all missed", []round{roundAtSpeed(0.9)}, 6, 6},
 		{"the median counts", []round{roundAtSpeed(0.5), roundAtSpeed(1.1), roundAtSpeed(1.2)}, 6, 0},
-		{"of two, the mean", []round{roundAtSpeed(0.9), roundAtSpeed(1.5)}, 6, 0},
-		{"no floor", []round{withoutStore(floor, roundAtSpeed(1))}, 2, 0},
+		{"the median of two is their mean", []round{roundAtSpeed(0.9), roundAtSpeed(1.5)}, 6, 0},
+		{"no baseline", []round{withoutStore(floor, roundAtSpeed(1))}, 2, 0},
 		{"Starling is not measured", []round{withoutStore(starling, roundAtSpeed(1))}, 0, 0},
 		{"no round", nil, 0, 0},
-		{"no figure in one run", []round{roundAtSpeed(2), unknown, roundAtSpeed(2)}, 6, 1},
-		{"no figure of the floor in one run", []round{roundAtSpeed(2), unknownFloor, roundAtSpeed(2)}, 6, 1},
+		{"metric missing in one run", []round{roundAtSpeed(2), unknown, roundAtSpeed(2)}, 6, 1},
+		{"baseline metric missing in one run", []round{roundAtSpeed(2), unknownFloor, roundAtSpeed(2)}, 6, 1},
 	} {
 		rows := table(c.rounds)
 		n := 0

@@ -55,7 +55,7 @@ func TestSyncIsSlow(t *testing.T) {
 	go func() { done <- f.Sync() }()
 	select {
 	case <-done:
-		t.Error("a sync that takes an hour is over")
+		t.Error("a sync with a one-hour delay returned early")
 	case <-time.After(20 * time.Millisecond):
 	}
 	s.Set(Settings{})
@@ -65,7 +65,7 @@ func TestSyncIsSlow(t *testing.T) {
 			t.Error(err)
 		}
 	case <-time.After(time.Minute):
-		t.Fatal("a sync does not notice that the disk is well")
+		t.Fatal("the sync stayed blocked after the fault was cleared")
 	}
 }
 
@@ -82,24 +82,24 @@ func TestDiskIsFull(t *testing.T) {
 	f := create(t, fs, "a")
 	write := func(n int) error { _, err := f.Write(make([]byte, n)); return err }
 	if err := write(100); err != nil || available() != capacity/2 {
-		t.Fatalf("a sound disk: %v, %d bytes available", err, available())
+		t.Fatalf("healthy disk: %v, %d bytes available", err, available())
 	}
 	s.Set(Settings{Disk: Disk{Full: true, FreeBytes: 50}})
 	if err := write(40); err != nil || available() != 10 {
-		t.Errorf("within the room: %v, %d bytes available", err, available())
+		t.Errorf("within the free space: %v, %d bytes available", err, available())
 	}
 	if err := write(11); !errors.Is(err, syscall.ENOSPC) {
-		t.Errorf("beyond the room: %v", err)
+		t.Errorf("beyond the free space: %v", err)
 	}
 	s.Set(Settings{Disk: Disk{Full: true, FreeBytes: 50}, Out: []string{"x"}})
 	if available() != 10 {
-		t.Errorf("settings of something else give the disk room: %d bytes", available())
+		t.Errorf("a network setting reset the free space: %d bytes", available())
 	}
 	if err := fs.Remove("a"); err != nil || available() != 150 {
 		t.Errorf("after a file of 140 bytes was removed: %v, %d bytes available", err, available())
 	}
 	s.Set(Settings{})
 	if err := write(1000); err != nil {
-		t.Errorf("a disk that is well again: %v", err)
+		t.Errorf("after the fault was cleared: %v", err)
 	}
 }

@@ -68,7 +68,7 @@ func TestOneDirectionIsCut(t *testing.T) {
 		{"out", func(a string) Settings { return Settings{Out: []string{a}} }, false, true},
 		{"in", func(a string) Settings { return Settings{In: []string{a}} }, true, false},
 		{"both", func(a string) Settings { return Settings{Out: []string{a}, In: []string{a}} }, false, false},
-		{"another's", func(string) Settings { return Settings{Out: []string{"b"}, In: []string{"b"}} }, true, true},
+		{"other address", func(string) Settings { return Settings{Out: []string{"b"}, In: []string{"b"}} }, true, true},
 	} {
 		t.Run(c.name, func(t *testing.T) {
 			s := New()
@@ -80,17 +80,17 @@ func TestOneDirectionIsCut(t *testing.T) {
 				t.Fatal(err)
 			}
 			if got := receivesData(t, far, c.out); got != c.out {
-				t.Errorf("what is sent arrives: %t", got)
+				t.Errorf("outbound data arrived: %t", got)
 			}
 			if got := receivesData(t, near, c.in); got != c.in {
-				t.Errorf("what the other sends arrives: %t", got)
+				t.Errorf("inbound data arrived: %t", got)
 			}
 			s.Set(Settings{})
 			if err := <-wrote; err != nil {
 				t.Error(err)
 			}
 			if !c.out && !receivesData(t, far, true) || !c.in && !receivesData(t, near, true) {
-				t.Error("what was held back is lost")
+				t.Error("withheld data was lost")
 			}
 		})
 	}
@@ -114,12 +114,12 @@ func TestCutBlocksPendingRead(t *testing.T) {
 	}
 	select {
 	case text := <-heard:
-		t.Errorf("heard %q through a cut", text)
+		t.Errorf("read %q during the partition", text)
 	case <-time.After(blockedWait):
 	}
 	s.Set(Settings{})
 	if text := <-heard; text != "kept" {
-		t.Errorf("heard %q after the cut", text)
+		t.Errorf("read %q after the partition", text)
 	}
 }
 
@@ -131,7 +131,7 @@ func TestBlockedCallsHonorDeadlineAndClose(t *testing.T) {
 		t.Fatal(err)
 	}
 	if _, err := near.Write([]byte("a")); !errors.Is(err, os.ErrDeadlineExceeded) {
-		t.Errorf("a write into a cut, with a deadline: %v", err)
+		t.Errorf("a write on a blocked link, with a deadline: %v", err)
 	}
 	if err := near.SetWriteDeadline(time.Time{}); err != nil {
 		t.Fatal(err)
@@ -143,12 +143,12 @@ func TestBlockedCallsHonorDeadlineAndClose(t *testing.T) {
 		t.Fatal(err)
 	}
 	if err := <-wrote; !errors.Is(err, net.ErrClosed) {
-		t.Errorf("a write into a cut whose connection was closed: %v", err)
+		t.Errorf("a write on a blocked link whose connection was closed: %v", err)
 	}
 	ctx, cancel := context.WithTimeout(t.Context(), blockedWait)
 	defer cancel()
 	if _, err := s.Dial(ctx, addr); !errors.Is(err, os.ErrDeadlineExceeded) {
-		t.Errorf("dial into a cut: %v", err)
+		t.Errorf("dial on a blocked link: %v", err)
 	}
 }
 
@@ -181,7 +181,7 @@ func TestGossipIsCut(t *testing.T) {
 		now           Settings
 		packet, dials bool
 	}{
-		{"sound", Settings{}, true, true},
+		{"healthy", Settings{}, true, true},
 		{"out", Settings{Out: []string{addr}}, false, false},
 		{"in", Settings{In: []string{addr}}, true, false}, // only the sending side drops packets
 		{"healed", Settings{}, true, true},
@@ -222,13 +222,13 @@ func TestControl(t *testing.T) {
 		t.Errorf("disk %+v, want %+v", got, want.Disk)
 	}
 	if cut, _ := s.cut(direction{"a", true}); !cut {
-		t.Error("nothing is cut")
+		t.Error("the link is not blocked")
 	}
 	_ = say.Close()
 	if err := <-served; err != nil {
 		t.Errorf("the pipe ended: %v", err)
 	}
 	if err := s.Serve(strings.NewReader("nonsense\n"), io.Discard, nil); err == nil {
-		t.Error("nonsense is taken for settings")
+		t.Error("invalid settings were accepted")
 	}
 }
