@@ -14,9 +14,9 @@ import (
 // batchItems is large enough that every node coordinates some items of a batch.
 const batchItems = 100
 
-// checkBatches puts, deletes and reads items in batches with this tree's client. The requests involve
-// all owners, so they fail if a node is sent a peer request that its release lacks. Failed requests
-// are retried with new keys, but a wrong result fails the test at once.
+// checkBatches puts, deletes and reads items in batches with the current client library. The
+// requests involve all owners, so they fail if an old node receives a peer request that it does not
+// support. Failed requests are retried with new keys, but a wrong result fails the test at once.
 func checkBatches(t *testing.T, c *proctest.Cluster, name string) {
 	t.Helper()
 	cl, attempt := c.Client(), 0
@@ -28,7 +28,8 @@ func checkBatches(t *testing.T, c *proctest.Cluster, name string) {
 	}, func() string { return err.Error() })
 }
 
-// batchRoundTrip writes new items, deletes the first half, and checks what a read of all returns.
+// batchRoundTrip writes new items, deletes the first half, and checks that a batch read finds
+// exactly the second half.
 func batchRoundTrip(t *testing.T, cl *client.Client, prefix string) (err error) {
 	t.Helper()
 	const bucket, deleted = "default", batchItems / 2

@@ -1,11 +1,14 @@
-// Package compat tests this tree against its earlier releases. Programs that use a release keep working
-// with every later one, its data directories and archives open, and its nodes can be upgraded one by one.
+// Package compat tests the current version (this source tree) against earlier releases. Programs
+// that use a release must work with every later one, its data directories and archives must remain
+// readable, and its nodes must support a rolling upgrade.
 //
-// A release is a commit of this repository, which package release extracts from the history. The tests
-// here run its server and commands beside those of this tree, and build the commands load and linearload
-// with its client library. Package data opens its data directories and archives, and package surface
-// compares names, types and numbers; neither needs to build a release.
+// A release is a commit of this repository, which package release extracts from the git history.
+// The tests here run its server and CLI together with the current ones, and build the workload
+// programs load and linearload with its client library. Package data opens its data directories and
+// archives, and package surface checks its Go API, wire schema, metrics and settings; neither needs
+// to build a release.
 //
-// Each release wrote the files in its directory of testdata. The flag -rewrite regenerates them with that
-// release, never with this tree. Use it when a test is extended, not to silence a failure.
+// Each release generated the golden files in its subdirectory of testdata. The flag -rewrite
+// regenerates them with that release, never with this tree. Use it when a test is extended, not to
+// silence a failure.
 package compat

@@ -15,7 +15,8 @@ import (
 // embedder is a program that runs a node through the packages node and node/config.
 const embedder = "./test/compat/testdata/embedder"
 
-// TestEmbedderCompiles checks that a program written against 29c39ac compiles against this tree.
+// TestEmbedderCompiles checks that a program that embeds a node, written against release 29c39ac,
+// compiles against the current sources.
 func TestEmbedderCompiles(t *testing.T) {
 	if err := proctest.StatSources(); err != nil {
 		t.Fatal(err)
@@ -23,7 +24,8 @@ func TestEmbedderCompiles(t *testing.T) {
 	compileEmbedder(t, root)
 }
 
-// TestEmbedderCompilesInRelease fails if the program has been adapted to an incompatible change.
+// TestEmbedderCompilesInRelease checks that the same program still compiles against the old
+// release. Otherwise, an edit to the program could hide an incompatible API change.
 func TestEmbedderCompilesInRelease(t *testing.T) {
 	long.Test(t)
 	release.Second.RequireCommit(t, root)

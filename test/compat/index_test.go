@@ -31,8 +31,9 @@ import (
 // valueSizes maps each bucket of TestBucketIndexAndEarlierRelease to its value size in bytes.
 var valueSizes = map[string]int{"large": 20_000, "medium": 5000, "small": 100}
 
-// TestBucketIndexAndEarlierRelease gives the earlier release an archive whose objects have bucket
-// indexes and stripes. Each version also uploads the spool that the other left behind.
+// TestBucketIndexAndEarlierRelease checks that the earlier release can use a backup archive in the
+// current layout, whose log objects are indexed and grouped (striped) by bucket. Each version must
+// also upload the log segments that the other left in the node's spool directory.
 func TestBucketIndexAndEarlierRelease(t *testing.T) {
 	long.Test(t)
 	earlier := earlierRelease(t, release.Second).starling
@@ -48,7 +49,8 @@ func TestBucketIndexAndEarlierRelease(t *testing.T) {
 	enableBackups(t, c, present)
 	c.Within(2*proctest.WaitTimeout, "a full backup exists", func() bool { return len(n.objects("base")) > 0 })
 
-	// A backlog is uploaded as one object, which has the same layout as a pack.
+	// Build up a backlog of log segments. The node uploads them as one object, with the same
+	// striped layout as a pack (an object that merges several log objects).
 	from := time.Now().Add(-time.Second)
 	reconnect := n.spoolBacklog(12)
 	reconnect()
@@ -138,7 +140,8 @@ func (n *archivingNode) spoolBacklog(segments int) (reconnect func()) {
 func (n *archivingNode) awaitUpload() {
 	now := time.Now()
 	n.c.Within(2*proctest.WaitTimeout, "the archive is up to date", func() bool {
-		// An idle node advances the archive only once a minute.
+		// Keep writing, because an idle node advances the archive's restorable time only once a
+		// minute.
 		_, err := n.c.Client().Put(n.t.Context(), "default", client.NewKey(rand.Text(), ""), nil)
 		n.must(err)
 		h, err := history.Read(n.t.Context(), n.store(), n.archiveKey())
@@ -199,7 +202,7 @@ func (n *archivingNode) switchTo(binary string) {
 	}
 }
 
-// watch checks that the change feed delivers every logged item of a bucket.
+// watch checks that a bucket's change feed delivers every item that spoolBacklog wrote.
 func (n *archivingNode) watch(binary, bucket string, from time.Time) {
 	ctx, cancel := context.WithTimeout(n.t.Context(), proctest.WaitTimeout)
 	cmd := exec.CommandContext(ctx, binary, "watch", bucket, "--from", from.Format(time.RFC3339), "-o", "json")

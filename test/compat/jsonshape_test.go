@@ -90,8 +90,9 @@ func insertSorted(list []string, word string) []string {
 	return slices.Insert(list, at, word)
 }
 
-// intersectShapes intersects the shapes from two runs of a command. It keeps the paths that occur in both,
-// with the types from either. It keeps a value only if both have it and its path is in steady.
+// intersectShapes intersects the shapes from two runs of a command. It keeps the paths that occur
+// in both, with the types from either. It keeps a value only if both have it and its path matches
+// stablePathSuffixes.
 func intersectShapes(a, b shape) shape {
 	both := shape{}
 	for path, f := range a {
@@ -111,8 +112,8 @@ func intersectShapes(a, b shape) shape {
 	return both
 }
 
-// breakingChanges returns the incompatible changes from s to by: removed paths, changed types and missing
-// values. Additions are compatible.
+// breakingChanges returns the incompatible changes from s to the given newer shape: removed paths,
+// changed types and missing values. Additions are compatible.
 func (s shape) breakingChanges(by shape) (faults []string) {
 	for _, path := range slices.Sorted(maps.Keys(s)) {
 		want, got := s[path], by[path]

@@ -74,7 +74,7 @@ func (l *load) check(t *testing.T, opts ...client.CallOption) {
 	t.Log(history.Summarize(run))
 }
 
-// load is a running process of the command load or linearload.
+// load is a running workload process, built from test/compat/load or test/compat/linearload.
 type load struct {
 	c     *proctest.Cluster
 	cmd   *exec.Cmd
@@ -82,7 +82,7 @@ type load struct {
 	file  string
 
 	numSucceeded atomic.Int64  // operations that succeeded
-	stdoutClosed chan struct{} // closed when stdout ends; faults may be read after that
+	stdoutClosed chan struct{} // closed when stdout ends; failureLines may be read after that
 	failureLines []string      // output lines that report failures
 }
 
@@ -144,7 +144,8 @@ func (l *load) await(t *testing.T, more int64) {
 	})
 }
 
-// report passes the workload's first failures to say. The process must have exited.
+// report prints the workload's first failures through the given function. The process must have
+// exited.
 func (l *load) report(say func(format string, args ...any)) {
 	const most = 20
 	for _, fault := range l.failureLines[:min(len(l.failureLines), most)] {

@@ -37,7 +37,8 @@ func flagsByCommand(t *testing.T, binary string) map[string][]string {
 	for _, page := range pages {
 		stem := strings.TrimSuffix(page, ".1")
 		name := strings.ReplaceAll(strings.TrimPrefix(filepath.Base(stem), "starling-"), "-", " ")
-		// A longer page name may also belong to a sibling, such as revoke-token next to revoke.
+		// Skip commands that have subcommands. The page names alone are ambiguous (revoke-token is
+		// not a subcommand of revoke), so also check the help text.
 		if slices.ContainsFunc(pages, func(other string) bool { return strings.HasPrefix(other, stem+"-") }) &&
 			strings.Contains(runCommand(t, binary, "", strings.Fields(name+" --help")...).stdout, name+" [command]") {
 			continue
@@ -111,7 +112,7 @@ func TestScriptsCoverAllCommands(t *testing.T) {
 	}
 	for name := range flagsByCommand(t, present) {
 		begins := func(line string) bool { return line == name || strings.HasPrefix(line, name+" ") }
-		isUnplayed := func(command string) bool { return strings.ReplaceAll(command, "-", " ") == name } // manual turns hyphens into spaces
+		isUnplayed := func(command string) bool { return strings.ReplaceAll(command, "-", " ") == name } // flagsByCommand turns hyphens into spaces
 		if !slices.Contains(commandsWithoutJSON, name) && !slices.ContainsFunc(exemptCommands, isUnplayed) && !slices.ContainsFunc(played, begins) {
 			t.Errorf("starling %s is not in the script, nor among those that print no JSON or are exempt: see script_test.go", name)
 		}

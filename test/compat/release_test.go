@@ -20,8 +20,8 @@ const root = "../.."
 // programs are the binaries of one version.
 type programs struct {
 	starling string
-	// load and linearLoad are the commands of those names, built with the version's client library.
-	// linearLoad is empty if the version has no linearizable buckets.
+	// load and linearLoad are the paths of the workload programs, built with this version's client
+	// library. linearLoad is empty if the version has no linearizable buckets.
 	load, linearLoad string
 }
 

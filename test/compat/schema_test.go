@@ -16,7 +16,8 @@ import (
 	"github.com/starling-db/starling/test/proctest"
 )
 
-// writeSchemas creates a bucket with a schema, and gives the default bucket one, through node n.
+// writeSchemas sends two requests to node n and returns their errors. The first creates a bucket
+// with a schema, and the second sets the schema of the default bucket.
 func writeSchemas(t *testing.T, n *proctest.Node, bucket string) (errs [2]error) {
 	conn, err := grpc.NewClient(n.Client, grpc.WithTransportCredentials(insecure.NewCredentials()))
 	if err != nil {

@@ -16,9 +16,9 @@ import (
 	"github.com/starling-db/starling/test/proctest"
 )
 
-// scriptPhase is one phase of a script: begin prepares the cluster, and the command lines then run in order
-// with -o json. $NAME expands to the field NAME of the most recent output that had such a field, or
-// to a variable set by script.play.
+// scriptPhase is one phase of a script: setup prepares the cluster, and the command lines then run
+// in order with -o json. $NAME expands to the field NAME of the most recent output that had such a
+// field, or to a variable set by script.execute.
 type scriptPhase struct {
 	name  string
 	setup func(*scriptCluster)
@@ -31,7 +31,7 @@ type script struct {
 	name     string
 	releases []release.Release
 	nodes    int
-	// archive gives the nodes an archive.
+	// archive configures the nodes with a backup archive.
 	archive bool
 	phases  []scriptPhase
 }
@@ -237,14 +237,15 @@ func (s *scriptCluster) awaitPeers() {
 	})
 }
 
-// awaitFullBackup waits until all buckets can be restored. Only default is older than the archive and
-// therefore needs a full backup.
+// awaitFullBackup waits until all buckets can be restored. Only the default bucket needs a full
+// backup for that, because it existed before backups were enabled.
 func (s *scriptCluster) awaitFullBackup() {
 	s.Within(proctest.WaitTimeout, "a full backup exists", func() bool {
 		run := func(line string) bool {
 			return runCommand(s.t, s.binary, s.Node(0).Client, strings.Fields(line)...).code == 0
 		}
-		// An idle node advances the archive only once a minute.
+		// Keep writing, because an idle node advances the archive's restorable time only once a
+		// minute.
 		return run("set tick tock") && run("restore stock --at latest --to copy") && run("restore default --at latest --to copy")
 	})
 }

@@ -64,7 +64,8 @@ func rollingUpgrade(t *testing.T, r release.Release, enableTLS bool) {
 		c.Node(i).Process.Args = append(c.Node(i).Process.Args, upgradeArgs...)
 		c.Restart(i)
 		c.WaitReady()
-		// Each version's commands go through a node of the other version, as long as there is one.
+		// Run the old CLI against the upgraded node, and the current CLI against a node that is
+		// still old, if one remains.
 		next := (i + 1) % c.Size()
 		earlierVia, presentVia := []int{i}, []int{next}
 		if r == release.First {
@@ -90,7 +91,8 @@ func rollingUpgrade(t *testing.T, r release.Release, enableTLS bool) {
 		migrateToTLS(t, c, present, func() { l.await(t) })
 	}
 	l.check(t)
-	// A drill restores a bucket and compares it with the live one, including what the release wrote.
+	// A restore drill restores a bucket from the archive and compares it with the live bucket. That
+	// includes the items that the earlier release wrote.
 	buckets := []string{workload.Siblings, workload.LWW}
 	if r.Linear {
 		buckets = append(buckets, lines.Bucket)
@@ -138,7 +140,7 @@ func enableBackups(t *testing.T, c *proctest.Cluster, binary string) {
 }
 
 // migrateToTLS enables TLS between the upgraded nodes with rolling restarts, while clients of the
-// earlier release keep using plaintext. It calls working after each restart.
+// earlier release keep using plaintext. It runs the callback after each restart.
 func migrateToTLS(t *testing.T, c *proctest.Cluster, starling string, working func()) {
 	t.Helper()
 	certs := filepath.Join(t.TempDir(), "certs")
@@ -174,8 +176,9 @@ func newArchive(t *testing.T, binary string) []string {
 	return []string{"--archive", place, "--archive-key", key}
 }
 
-// checkSetCommand overwrites a value with starling set. known reports whether any node supports set, in
-// which case it must work through any node. Otherwise it must fail and leave the item unchanged.
+// checkSetCommand overwrites a value with `starling set`. The last argument reports whether at
+// least one node supports set, in which case it must work through any node. Otherwise it must fail
+// and leave the item unchanged.
 func checkSetCommand(t *testing.T, c *proctest.Cluster, binary string, known bool) {
 	t.Helper()
 	node, want, code := c.Node(c.Size()-1).Client, "before", 7

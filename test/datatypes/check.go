@@ -88,7 +88,9 @@ func checkElement(it *item, intact bool) (problems []string) {
 		return problems
 	}
 	for _, add := range it.adds {
-		// A read returns the newest value, so it has observed no add that was requested later.
+		// An absent element requires a remove that may have observed each acknowledged add. Reads
+		// return the newest value, so a remove cannot have observed adds newer than the value it
+		// read.
 		if intact && add.outcome == history.Done && !slices.ContainsFunc(it.deletes, func(d *write) bool {
 			return d.outcome != history.Refused && d.millis >= add.millis
 		}) {

@@ -26,10 +26,12 @@ const (
 
 	numWorkers  = 4
 	callTimeout = time.Second
-	// numSlots is the number of counters, and of elements, that are in use at a time. Each slot is
-	// chosen half as often as the previous one, so the last ones live long enough to be folded.
+	// numSlots is the number of counters, and of set elements, in use at a time. Each slot is
+	// chosen half as often as the previous one, so the last counters live long enough for the
+	// server to fold (compact) their per-writer totals.
 	numSlots = 8
-	// addsPerElement is small, because a later add would hide the loss of an earlier one.
+	// addsPerElement limits the adds to one set element. It is small, because a later add would
+	// hide the loss of an earlier one.
 	addsPerElement = 3
 )
 
@@ -44,8 +46,9 @@ type Options struct {
 // Workload holds the clients and the history of a run.
 type Workload struct {
 	opts Options
-	// routed coalesces increments, and sends each write to an owner. Each pinned client uses one
-	// node, so that writes and their retries reach both sides of a network partition.
+	// routed is a regular client: it coalesces increments and sends each write to an owner. Each
+	// pinned client uses one node, so that writes and their retries reach both sides of a network
+	// partition.
 	routed *client.Client
 	pinned []*client.Client
 	conns  []*grpc.ClientConn
@@ -157,7 +160,8 @@ func (l *Workload) readCounter(ctx context.Context, c *client.Client, it *item, 
 
 func (it *item) clientKey() client.Key { return client.NewKey(it.key.Partition, it.key.Sort) }
 
-// recordAdd appends add to the item in a slot, which it first replaces if it has limit adds.
+// recordAdd records add in the history of the slot's item, and returns the item and the add's
+// index. If the item has reached the limit of adds, a new item first takes over the slot.
 func (l *Workload) recordAdd(slot **item, bucket string, limit int, add *write) (it *item, index int) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -243,7 +247,8 @@ func (w *worker) increment(slot int) {
 	}
 }
 
-// addElement adds an element. Sometimes it also removes the adds that it read beforehand or afterward.
+// addElement adds an element to a set. Sometimes it also reads the element, before or after the
+// add, and then removes the versions that it read.
 func (w *worker) addElement(slot int) {
 	ctx := context.Background()
 	add, id := w.newWrite()

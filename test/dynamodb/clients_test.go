@@ -24,7 +24,8 @@ import (
 	"github.com/starling-db/starling/test/proctest"
 )
 
-// TestClients runs a typical session with each client.
+// TestClients checks that unmodified DynamoDB SDKs and command-line tools can complete a typical
+// session.
 func TestClients(t *testing.T) {
 	c := startCluster(t)
 	t.Run("paginator and waiter", c.testTableListing)

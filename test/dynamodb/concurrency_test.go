@@ -40,7 +40,8 @@ func increment(ctx context.Context, db *dynamodb.Client, key string) (int, error
 	return intValue(out.Attributes["n"]), nil
 }
 
-// TestConcurrentIncrements checks that the total is exact and that each increment sees its own value.
+// TestConcurrentIncrements increments one item from many clients. The total must be exact, and each
+// increment must return a distinct value.
 func TestConcurrentIncrements(t *testing.T) {
 	const each = 50
 	c := startCluster(t, "--request-timeout", "30s")
@@ -63,8 +64,8 @@ func TestConcurrentIncrements(t *testing.T) {
 	run(t, c.db, fmt.Sprintf("Scan TableName: counters -> Items: [{pk: hot, n: %d}]", len(values)))
 }
 
-// TestConcurrentTransfers sends every transaction from two clients with the same token, while a
-// third client updates one of the items without a transaction.
+// TestConcurrentTransfers checks that each transaction applies exactly once when two clients send
+// it with the same idempotency token, while a third client updates one of its items directly.
 func TestConcurrentTransfers(t *testing.T) {
 	const pairs, each = 3, 10
 	c := startCluster(t, "--request-timeout", "30s")

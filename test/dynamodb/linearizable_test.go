@@ -20,8 +20,8 @@ import (
 	"github.com/starling-db/starling/test/proctest"
 )
 
-// TestLinearizable checks a history of reads and writes during which each node is killed twice, and
-// finally two nodes at once.
+// TestLinearizable checks that reads and writes stay linearizable while each node is killed twice,
+// and finally two nodes at once.
 func TestLinearizable(t *testing.T) {
 	const clients, callsPerPhase = 9, 400
 	c := startCluster(t)

@@ -6,7 +6,8 @@ import (
 	"testing"
 )
 
-// TestTableChangesDuringOutage changes tables while one node is down, and then uses only that node.
+// TestTableChangesDuringOutage recreates and alters tables while one node is down. After its
+// restart, that node must serve the new table definitions.
 func TestTableChangesDuringOutage(t *testing.T) {
 	c := startCluster(t)
 	createTable(t, c.db, "replaced")

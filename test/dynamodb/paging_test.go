@@ -102,7 +102,8 @@ func hasPrefix(v, prefix types.AttributeValue) bool {
 	return false
 }
 
-// TestPagesReturnEachItemOnce scans with segments, and queries an index whose keys are not unique.
+// TestPagesReturnEachItemOnce checks that paging neither skips nor repeats items, in parallel scans
+// and in queries of an index with duplicate keys.
 func TestPagesReturnEachItemOnce(t *testing.T) {
 	const items = 60
 	c := startCluster(t)
@@ -138,7 +139,8 @@ func TestPagesReturnEachItemOnce(t *testing.T) {
 	}
 }
 
-// TestBatchGetPages reads more than the 16 MB that fit in one response.
+// TestBatchGetPages requests more than the 16 MB that fit in one BatchGetItem response. The
+// remaining items must be retrievable through UnprocessedKeys.
 func TestBatchGetPages(t *testing.T) {
 	const items, size = 45, 400_000
 	c := startCluster(t)

@@ -85,7 +85,8 @@ func (c *cluster) testMalformedRequests(t *testing.T) {
 	}
 }
 
-// testUnsupportedOperations calls every other operation of the SDK, and expects an error that names it.
+// testUnsupportedOperations calls every SDK operation that Starling does not implement, and expects
+// an error that names the operation.
 func (c *cluster) testUnsupportedOperations(t *testing.T) {
 	supported := strings.Fields(`CreateTable DescribeTable UpdateTable DeleteTable ListTables
 		GetItem PutItem UpdateItem DeleteItem Query Scan BatchGetItem BatchWriteItem

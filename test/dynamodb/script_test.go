@@ -153,7 +153,7 @@ func (s *script) call(ctx context.Context, operation, params string) (any, error
 // skipClientValidation lets a request without a required parameter reach the server.
 func skipClientValidation(o *dynamodb.Options) {
 	o.APIOptions = append(o.APIOptions, func(stack *middleware.Stack) error {
-		_, _ = stack.Initialize.Remove("OperationInputValidation") // absent if nothing is required
+		_, _ = stack.Initialize.Remove("OperationInputValidation") // absent if no parameter is required
 		return nil
 	})
 }

@@ -21,7 +21,8 @@ import (
 // Fault is a kind of failure that the proxy injects into a request.
 type Fault int
 
-// The faults up to CutOff are immediate. The others last until the client gives up.
+// The faults from SlowDown to CutOff fail a request at once. Hang and Stall block it until the
+// client gives up.
 const (
 	None          Fault = iota
 	SlowDown            // respond with status 503

@@ -83,9 +83,9 @@ type Op struct {
 	Write  WriteID `json:"write,omitzero"`
 	Value  string  `json:"value,omitempty"`  // unique in the run; empty for a delete
 	Memory bool    `json:"memory,omitempty"` // acknowledged before sync, so a crash may lose it
-	// Saw lists the writes that the request's causal context was issued for: the versions returned
-	// by a read, or the one write whose response carried the context. Blind reports that the
-	// request had no context.
+	// Saw lists the writes that the request's causal context covers: the versions returned by a
+	// read, or the one write whose response carried the context. Blind reports that the request had
+	// no context.
 	Saw   []WriteID `json:"saw,omitempty"`
 	Blind bool      `json:"blind,omitempty"`
 	// CoversAll marks a delete without a context. The server reads the item first, and the
@@ -192,7 +192,8 @@ type Run struct {
 	// DisksLost is the number of nodes that lost synced data through a wipe or a disk rollback. A
 	// write with no more acknowledgements than that may be lost, and quorum reads may be stale.
 	DisksLost int `json:"disksLost,omitempty"`
-	// Crashes is the number of crashes that lost unsynced data. If zero, Op.Memory is irrelevant.
+	// Crashes is the number of crashes that lost unsynced data. If it is zero, even writes with
+	// memory durability must survive.
 	Crashes int `json:"crashes,omitempty"`
 	// OwnerChanges are the periods in which items changed owners.
 	OwnerChanges []OwnerChange `json:"ownerChanges,omitempty"`

@@ -51,7 +51,7 @@ func (w *Writer) write(l record) error {
 func (w *Writer) Op(op *Op) error { return w.write(record{Op: op}) }
 
 // Finish writes the run's final states and metadata, and flushes. The caller must already have
-// written the operations with Op.
+// written the operations.
 func (w *Writer) Finish(run *Run) error {
 	for i := range run.Finals {
 		if err := w.write(record{Final: &run.Finals[i]}); err != nil {

@@ -6,7 +6,7 @@ import (
 	"time"
 )
 
-// Never is the time of an event that did not happen during the run.
+// Never is the sentinel time for an event that did not happen during the run.
 const Never = time.Duration(math.MaxInt64)
 
 // OwnerChange is a period in which the items of one partition key changed owners, once or several

@@ -15,8 +15,9 @@ import (
 	"github.com/starling-db/starling/test/history"
 )
 
-// Holders compete for one lease and write one item with its fencing token. They never renew the
-// lease and keep writing after it expires, like a paused process, so only the token can stop them.
+// Several clients (holders) compete for one lease and write one item with its fencing token. They
+// never renew the lease and keep writing after it expires, like a paused process, so only the
+// fencing token can stop their writes.
 
 const (
 	leaseName = "turn"

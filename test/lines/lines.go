@@ -19,15 +19,17 @@ const Bucket = "load-linear"
 
 // Options configures the workload.
 type Options struct {
-	// Sessions is the number of clients, and First is the first session number in the history.
+	// Sessions is the number of clients. In the history, they are numbered starting at First.
 	Sessions, First int
 	// Think is the mean pause between two actions of a session.
 	Think time.Duration
 	Seed  uint64
-	// Timeout bounds one call, which may try several nodes. Tries bounds the calls per operation.
+	// Timeout bounds one call, which may try several nodes. MaxAttempts bounds the calls per
+	// operation.
 	Timeout     time.Duration
 	MaxAttempts int
-	// Recorder records the operations. Ended is called concurrently, after each operation.
+	// Recorder records the operations. OnOpEnd is called after each operation, and must be safe for
+	// concurrent use.
 	Recorder *history.Recorder
 	OnOpEnd  func(*history.Op)
 }

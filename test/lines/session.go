@@ -216,7 +216,7 @@ func (s *session) retry(op *history.Op, do func(...client.CallOption) error) {
 func keyOf(k history.Key) client.Key { return client.NewKey(k.Partition, k.Sort) }
 
 // Counters generates counter increments. The increments of one counter are distinct powers of two,
-// so that a sum identifies its terms. It is safe for concurrent use.
+// so the counter's value shows which of them were applied. It is safe for concurrent use.
 type Counters struct{ count atomic.Int64 }
 
 // addsPerCounter is the number of increments after which a new counter is used.

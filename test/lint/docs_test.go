@@ -162,7 +162,7 @@ func unknownNames(name, text string, files []string, identifiers map[string]bool
 	return unknown
 }
 
-// TestCheckDocs runs the check on small repositories with at most one problem each.
+// TestCheckDocs tests checkDocs on small fake repositories with at most one problem each.
 func TestCheckDocs(t *testing.T) {
 	const target = "# R + W > N, `local_one`\n## Limits\n## Limits\n```sh\n# comment\n```\n"
 	for _, c := range []struct{ file, text, want string }{

@@ -21,7 +21,7 @@ const (
 
 var inlineCode = regexp.MustCompile("`([^`]+)`")
 
-// TestFailures checks that every row of the catalog names a test, and that the tests exist.
+// TestFailures checks that every row of the failure catalog names a test, and that the tests exist.
 func TestFailures(t *testing.T) {
 	root := os.DirFS("../..")
 	sources, err := parseSources(root)
@@ -109,7 +109,7 @@ func testsByDir(sources []source) map[string][]string {
 	return tests
 }
 
-// TestCheckFailures runs the check on pages with at most one problem each.
+// TestCheckFailures tests checkFailures on sample catalogs with at most one problem each.
 func TestCheckFailures(t *testing.T) {
 	const head = "| Failure | Defense | Tests |\n|---|---|---|\n"
 	for _, c := range []struct{ page, want string }{

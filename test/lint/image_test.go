@@ -6,8 +6,8 @@ import (
 	"testing"
 )
 
-// TestBinaryEmbedsSystemData checks for the imports that replace the files that the container image
-// lacks. Other tests cannot notice their absence, because the host has those files.
+// TestBinaryEmbedsSystemData checks that the binary embeds time zone data and root certificates,
+// which the container image lacks. Other tests would pass without them, because the host has both.
 func TestBinaryEmbedsSystemData(t *testing.T) {
 	sources, err := parseSources(os.DirFS("../../cmd/starling"))
 	if err != nil {

@@ -199,12 +199,12 @@ var restrictedDeps = []struct {
 	importPath string
 	importers  []string
 }{
-	// node only passes the file system on.
+	// Package node imports vfs only to pass the file system to lower layers.
 	{"github.com/cockroachdb/pebble/v2/vfs", []string{
 		"storage", "internal/backup/spool", "node", "internal/backup", "internal/backup/undo",
 	}},
 	{"github.com/cockroachdb/pebble", []string{"storage"}},
-	// node only passes the gossip transport on.
+	// Package node imports memberlist only to pass the gossip transport to internal/membership.
 	{"github.com/hashicorp/memberlist", []string{"internal/membership", "node", "node/fault"}},
 	{"github.com/minio/minio-go", []string{"internal/backup/store"}},
 	// Programs that import only the client must not link OpenTelemetry.

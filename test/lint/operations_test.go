@@ -75,7 +75,7 @@ func stringLiterals(sources []source) string {
 	return all.String()
 }
 
-// TestCheckMessages runs the check on pages with at most one problem each.
+// TestCheckMessages tests checkMessages on sample pages with at most one problem each.
 func TestCheckMessages(t *testing.T) {
 	const head = "| Message | Action |\n| --- | --- |\n"
 	for _, c := range []struct{ page, want string }{

@@ -48,7 +48,7 @@ func checkReadme(fsys fs.FS) (problems []string) {
 	return problems
 }
 
-// TestCheckReadme runs the check on valid and invalid pages.
+// TestCheckReadme tests checkReadme on valid and invalid sample pages.
 func TestCheckReadme(t *testing.T) {
 	const program = "package main\n\nfunc main() {}\n"
 	long := strings.Repeat("// more\n", maxReadmeLines) + program

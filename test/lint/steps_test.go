@@ -54,8 +54,9 @@ func runScript(t *testing.T, fail, script string, args ...string) (commands []st
 	return strings.Split(string(text), "\n"), err
 }
 
-// TestSteps checks that CI and --rest each run their steps once, and none of the other's. It also
-// checks that a failure of any step fails the script, even if the step runs in the background.
+// TestSteps checks that .ci/run and `scripts/test --rest` each run their own steps exactly once,
+// and none of the other's. A failure of any step must fail the script, even if the step runs in the
+// background.
 func TestSteps(t *testing.T) {
 	long.Test(t)
 	type script struct{ command, steps []string }

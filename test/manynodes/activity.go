@@ -9,8 +9,9 @@ import (
 	"github.com/starling-db/starling/client"
 )
 
-// Activity returns an oscillating load with a gap. Some nodes have no history for the first
-// intervals, and nodes that are not alive are reported as missing.
+// Activity returns a fake time series of oscillating load, in which a few intervals have no data.
+// Some nodes have no history for the first intervals, and nodes that are not alive are reported as
+// missing.
 func (c *Cluster) Activity(
 	_ context.Context, scope client.ActivityScope, _ ...client.CallOption,
 ) (*client.Activity, error) {

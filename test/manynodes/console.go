@@ -15,4 +15,4 @@ func (c *Cluster) Console() console.Options {
 	}
 }
 
-var _ console.Cluster = (*client.Client)(nil) // Cluster substitutes for this client
+var _ console.Cluster = (*client.Client)(nil) // the real client that Cluster fakes

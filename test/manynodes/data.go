@@ -126,7 +126,7 @@ func siblings(now time.Time) (all []client.Version) {
 	return all
 }
 
-// Get returns the siblings with an explain trace.
+// Get returns the same fake siblings for every key, with an explain trace.
 func (c *Cluster) Get(context.Context, string, client.Key, ...client.CallOption) (*client.Result, error) {
 	x := &client.Explain{
 		Coordinator: c.nodes[0].Name, N: 3, Required: 2, Received: 2, Duration: 1400 * time.Microsecond,
@@ -144,7 +144,7 @@ func (c *Cluster) Get(context.Context, string, client.Key, ...client.CallOption)
 	}, nil
 }
 
-// Query returns a full page.
+// Query returns one page of fake items and a resume token.
 func (c *Cluster) Query(
 	_ context.Context, _ string, partition []byte, r client.Range, _ ...client.CallOption,
 ) iter.Seq2[client.Page, error] {

@@ -69,7 +69,7 @@ func (p *Backend) Store() *store.Store {
 	return &store.Store{Backend: p, Location: "memory"}
 }
 
-// Lock implements store.Backend. It always fails, as it does for a directory.
+// Lock implements store.Backend. Like the directory backend, it does not support object locks.
 func (p *Backend) Lock(context.Context, string, time.Time) error { return errors.ErrUnsupported }
 
 // enter runs the failure hook. On success it returns with p.mu held, and the caller must unlock it.

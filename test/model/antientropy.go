@@ -50,7 +50,8 @@ func (w *world) exchangeItem(p int, half bool) {
 	e.active = e.next < items
 }
 
-// offeredWatermark returns the low watermark that a peer may adopt after a full sync from owner i.
+// offeredWatermark returns the low watermark that a peer may adopt after merging all items from
+// owner i. It is zero while i is rebuilding.
 func (w *world) offeredWatermark(i int) causal.HLC {
 	if n := &w.nodes[i]; !n.memory.rebuilding {
 		return n.memory.lowWatermark
@@ -58,7 +59,8 @@ func (w *world) offeredWatermark(i int) causal.HLC {
 	return 0
 }
 
-// finishExchange applies a completed session to rebuilds, lagging low watermarks and the round.
+// finishExchange completes the anti-entropy session of pair p. Each owner may then finish its
+// rebuild or adopt the other's low watermark, and the session may count toward the current round.
 func (w *world) finishExchange(p int) {
 	e := &w.exchanges[p]
 	a, b := pairs[p][0], pairs[p][1]

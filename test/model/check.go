@@ -22,7 +22,8 @@ func writesOf(vs []causal.Version) (s set) {
 	return s
 }
 
-// missing returns the acknowledged writes of which no node has a copy or a successor.
+// missing returns the lost writes: those that were acknowledged, but that no node stores and no
+// surviving write supersedes.
 func (w *world) missing() set {
 	present := w.purged
 	for i := range w.nodes {
@@ -77,9 +78,9 @@ func (c checker) checkStep() {
 	}
 }
 
-// checkLowWatermarks checks that each owner has every acknowledged write up to its low watermark,
-// or a successor. It is skipped after an undetected rollback or item loss, which inherently
-// violates this.
+// checkLowWatermarks checks that each owner has stored or superseded every acknowledged write up to
+// its low watermark. The check is skipped after an undetected rollback or item loss, which
+// inherently violates this invariant.
 func (c checker) checkLowWatermarks(has [owners]set) {
 	if c.w.stats.UndetectedLosses > 0 {
 		return
@@ -132,7 +133,8 @@ func (c checker) checkRead(item int, s causal.State) {
 
 func lowestIndex(s set) int { return bits.TrailingZeros64(uint64(s)) }
 
-// checkEnd checks the invariants of the healed partition.
+// checkEnd checks that, after all faults have healed, the owners are identical and no write is
+// lost, duplicated or resurrected.
 func (c checker) checkEnd() {
 	final := set(0)
 	level := causal.HLC(0) // compare at the highest GC threshold, because some owners lag

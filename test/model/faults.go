@@ -1,8 +1,8 @@
 package model
 
-// tryLoss applies lose to node i and reports whether the fault was kept. It undoes a fault that
-// destroys the last copy of an acknowledged write or the last complete owner, because no rule
-// protects against that.
+// tryLoss applies the fault lose to node i and reports whether the fault was kept. It undoes a
+// fault that destroys the last copy of an acknowledged write or leaves all owners rebuilding,
+// because the protocol cannot survive either.
 func (w *world) tryLoss(i int, lose func(n *node)) bool {
 	if w.unrecovered() != 0 {
 		return false
@@ -12,7 +12,8 @@ func (w *world) tryLoss(i int, lose func(n *node)) bool {
 	lose(n)
 	complete := 0
 	for k := range owners {
-		// An owner is still complete after a crash, but may not be after a wipe or rollback.
+		// Count the owners that need no rebuild. Node i counts after a crash, but not after a wipe
+		// or rollback.
 		if !w.nodes[k].memory.rebuilding && (k != i || n.snapshot == before.snapshot && n.id == before.id) {
 			complete++
 		}
@@ -105,7 +106,8 @@ func (w *world) wipe(i int) {
 	w.start(i)
 }
 
-// copyDisk takes a snapshot for rollBackDisk. It replaces an existing one only if again is set.
+// copyDisk takes a snapshot of node i's disk for rollBackDisk. The flag allows it to overwrite an
+// existing snapshot.
 func (w *world) copyDisk(i int, again bool) {
 	if w.nodes[i].snapshot != nil && !again {
 		return
@@ -141,9 +143,9 @@ func (w *world) gossip(i int) {
 	}
 }
 
-// loseItem silently drops an item from owner i, which keeps its low watermark. It requires another
-// complete owner with the same versions, and the model destroys no other copy until the item is
-// recovered, because no rule protects against more.
+// loseItem silently drops an item from owner i, which keeps its low watermark. It does nothing
+// unless another owner has the same versions and is not rebuilding. The model destroys no other
+// copy until the item is recovered, because the protocol tolerates only one such loss at a time.
 func (w *world) loseItem(i, item int) {
 	n := &w.nodes[i]
 	r := &n.memory.data[item]

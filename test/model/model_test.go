@@ -59,8 +59,9 @@ func TestSafe(t *testing.T) {
 	}
 }
 
-// weakenings lists the rules whose removal random schedules detect, with the first seed and the
-// number of seeds to try. The ranges only save time: any sufficiently long range works.
+// weakenings lists the rules for which random schedules find a violation once the rule is disabled,
+// with the first seed and the number of seeds to try. The ranges only save time: any sufficiently
+// long range works.
 var weakenings = []struct {
 	rule     string
 	from, of uint64
@@ -98,11 +99,11 @@ var weakenings = []struct {
 	{"FloorRefutes", 0, 200},
 }
 
-// scenarioRules lists the rules whose removal random schedules detect too rarely. The scripted scenarios in
-// scenario_test.go cover them.
+// scenarioRules lists the rules for which random schedules rarely find a violation once the rule is
+// disabled. The scripted scenarios in scenario_test.go cover them.
 var scenarioRules = []string{"RebuildingDenies", "VoidOnRestart", "PurgeMargin", "AttestSurvives"}
 
-// redundant maps each rule that the other rules make unnecessary to an explanation.
+// redundant lists the rules that can be disabled without causing a violation, each with the reason.
 var redundant = map[string]string{
 	"RebuildingAbstains": `a round ends only after every pair of owners was exchanged whole, since the last attestation
 and by the processes that attested. That is just what ends an owner's rebuilding: when the round ends it rebuilds no

@@ -16,7 +16,7 @@ const (
 // Durations, in ticks of one HLC millisecond. They are short so that a run of a hundred steps
 // exceeds them many times; only their relative order matters.
 const (
-	deadline       = 6  // request timeout, in true time
+	deadline       = 6  // request timeout, unaffected by clock skew
 	maxRequestTime = 8  // safety margin of a round; shorter than retryWindow
 	retryWindow    = 16 // validity of a request ID
 	maxOffset      = 4  // clock offset that GC allows for; actual skew is much larger
@@ -63,7 +63,7 @@ type contents struct {
 	lowWatermark    causal.HLC
 	gcThreshold     causal.HLC // learned from peers while rebuilding
 	clockBound      causal.HLC // upper bound of the clock; synced before use
-	closedTimestamp causal.HLC // T of the last round that the node closed
+	closedTimestamp causal.HLC // the node rejects new writes up to this timestamp
 	rebuilding      bool
 	logLength       int // number of syncs so far
 }
@@ -140,8 +140,8 @@ func (w *world) receive(i int, r *record, own, s causal.State) {
 	}
 }
 
-// merge calls causal.Merge. If FloorRefutes is disabled, it ignores the low watermarks, so no
-// replica can defend a version against the other's GC threshold.
+// merge calls causal.Merge. If FloorRefutes is disabled, it ignores the low watermarks, so a
+// version is dropped whenever the other replica lacks it and has a GC threshold that covers it.
 func (w *world) merge(a, b causal.State) causal.State {
 	floor := max(a.Floor, b.Floor)
 	if !w.rules.FloorRefutes {

@@ -2,8 +2,8 @@ package model
 
 import "github.com/starling-db/starling/causal"
 
-// read merges the copies on the nodes in from and records a token for later writes. If repair is
-// set, it sends the merged state to the owners that responded.
+// read merges the item's copies on the given nodes and saves the causal context for later writes.
+// If repair is set, it sends the merged state to the owners that responded.
 func (w *world) read(item int, from set, repair bool) {
 	var s causal.State
 	answered, vouched := set(0), false

@@ -74,8 +74,8 @@ func (w *world) canCloseTimestamp(i int) bool {
 	return n.memory.lowWatermark >= w.watermark || w.rules.AnyFloorAttests
 }
 
-// commitRound makes T the watermark if all nodes closed it, all owner pairs completed anti-entropy,
-// and no participant restarted.
+// commitRound advances the watermark to the round's timestamp if all nodes closed that timestamp,
+// all owner pairs completed anti-entropy, and no participant restarted.
 func (w *world) commitRound() {
 	r := &w.round
 	pairsDone := r.exchanged == 1<<len(pairs)-1 || !w.rules.AllPairs && r.exchanged != 0

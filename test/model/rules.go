@@ -8,7 +8,7 @@ import (
 // Rules has one switch for each rule of the design. The safe model enables all of them. Tests
 // disable one at a time and expect lost or resurrected data. Rules are selected by field name.
 type Rules struct {
-	// Writes and their identity.
+	// Rules for writes, actor IDs and request IDs.
 	FreshActors        bool // a restarted process uses new actors
 	ActorDiesWithHint  bool // deleting a hint record retires its actor
 	RememberRequestIDs bool // causal histories and contexts list superseded request IDs

@@ -7,7 +7,7 @@ import (
 
 // runScenario runs a scripted scenario: one that random schedules rarely reach, or a regression
 // that must not depend on a seed. It must pass with all rules enabled. If rule is set, the scenario
-// also runs with that rule disabled, and must then produce the kind of violation given in without.
+// also runs with that rule disabled, and must then produce the given kind of violation.
 func runScenario(t *testing.T, rule, without string, story func(w *world)) {
 	t.Helper()
 	type variant struct {
@@ -225,11 +225,11 @@ func TestActorReuseAfterCrash(t *testing.T) {
 	})
 }
 
-// TestLateRepairAcrossRound delays a read repair until after a round. The read merges an owner's
-// copy with that of a fallback, on which an unacknowledged write has superseded the old version.
-// The fallback is wiped, which loses the write, and a round advances the watermark past it. Then
-// the repair arrives. If each side's low watermark dropped the versions that this side lacks, as an
-// earlier rule did, A's would drop the new write and the repair's would drop the old one.
+// TestLateRepairAcrossRound checks that a read repair that is delayed past a watermark round loses
+// no data. The read merges owner A's copy with that of a fallback, on which an unacknowledged write
+// has superseded the old version. The fallback is wiped, which loses the write, and a round
+// advances the watermark past it. Then the repair arrives. If a merge dropped every version that
+// one side lacks below its low watermark, both the old and the new write would be dropped.
 func TestLateRepairAcrossRound(t *testing.T) {
 	t.Parallel()
 	runScenario(t, "", "", func(w *world) {
@@ -250,8 +250,9 @@ func TestLateRepairAcrossRound(t *testing.T) {
 	})
 }
 
-// TestLostItem makes C lose an item while its low watermark implies that the missing versions were
-// superseded. If the others trusted that, anti-entropy would delete their copies too.
+// TestLostItem checks that one owner's data loss does not spread. Owner C silently loses an item,
+// so its low watermark implies that the missing versions were superseded. If the other owners
+// trusted that, anti-entropy would delete their copies too.
 func TestLostItem(t *testing.T) {
 	t.Parallel()
 	runScenario(t, "FloorRefutes", "lost", func(w *world) {

@@ -179,7 +179,8 @@ func (w *world) show(vs []causal.Version) string {
 	return "{" + strings.Join(parts, ", ") + "}"
 }
 
-// requestID returns the ID of write n; number is its inverse. Merges ignore the ID's timestamp.
+// requestID returns the ID of write n; writeIndexOf is its inverse. Merges ignore the ID's
+// timestamp.
 func requestID(n int) causal.RequestID { return causal.RequestID{15: byte(n + 1)} }
 
 func writeIndexOf(id causal.RequestID) int { return int(id[15]) - 1 }

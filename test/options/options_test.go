@@ -46,9 +46,9 @@ const (
 	anyAction  = conditions + "WithContext WithFence "
 )
 
-// honored lists, for every method that takes a CallOption, the options that it honors besides
-// Timeout. It must reject all others. A "~" marks an option that requests behavior that the call
-// already has. A method without a Type.Method entry uses the entry for its unqualified name.
+// honored lists the options that each method supports besides Timeout. The method must reject all
+// others. A "~" marks an option that is accepted but changes nothing, because the call already
+// behaves that way. A method without a Type.Method entry uses the entry for its unqualified name.
 var honored = map[string]string{
 	"Get":         inSession + oneGet,
 	"BatchGet":    oneGet,
@@ -252,7 +252,7 @@ type matrix struct {
 	cluster  *memcluster.Cluster
 	client   *client.Client
 	resolved atomic.Bool
-	// typed is set while the methods of package typed are called.
+	// typed is set while the receiver under test is not the Client itself, such as a typed.Table.
 	typed bool
 
 	mu       sync.Mutex
@@ -279,7 +279,7 @@ func (m *matrix) checkCall(name string, call reflect.Value, honors, options []st
 	for _, option := range options {
 		s := samples[option]
 		switch {
-		case option == "Timeout" && call.Type().Out(0) != reflect.TypeFor[client.Action](): // actions reject it
+		case option == "Timeout" && call.Type().Out(0) != reflect.TypeFor[client.Action](): // transaction actions reject Timeout
 			m.checkTimeout(name, call, s.option)
 		case slices.Contains(honors, option), slices.Contains(honors, "~"+option):
 			siblings := option == "WithResolver"
@@ -338,8 +338,8 @@ func (m *matrix) record(call reflect.Value, option client.CallOption) (sent stri
 	return sent, err
 }
 
-// checkTimeout checks that the option ends a call to a node that stalls. The node never executes
-// these requests.
+// checkTimeout checks that the Timeout option aborts a call to a stalled node. The node never
+// executes these requests.
 func (m *matrix) checkTimeout(name string, call reflect.Value, option client.CallOption) {
 	m.cluster.Intercept(func(ctx context.Context, _ string, _ any) error {
 		select {

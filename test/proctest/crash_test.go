@@ -26,7 +26,7 @@ func TestKillAll(t *testing.T) {
 
 	c.Restart(c.All()...)
 	c.WaitReady()
-	// A fallback may hold writes that a quorum of owners lacks.
+	// Wait for hinted handoff: until then, a quorum read may miss writes that a fallback holds.
 	awaitNoHints(c, c.Client(), time.Now())
 	t.Logf("ready %v after the kill", time.Since(killed))
 	checkHistory(t, readAll(t, c.Client(), records, client.R(client.Quorum)))

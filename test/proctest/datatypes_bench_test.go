@@ -39,7 +39,8 @@ func BenchmarkLargeSet(b *testing.B) {
 			}
 		}
 	}
-	// The baseline also writes to one set at a time, and starts a new one every 1,000 adds.
+	// For a fair comparison, the baseline also writes to one set at a time. It starts a new set
+	// every 1,000 adds.
 	var adds atomic.Int64
 	compareRates(b, 100,
 		func() (*client.Written, error) {

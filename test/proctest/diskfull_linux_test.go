@@ -90,7 +90,7 @@ type fullDisk struct {
 	t      *testing.T
 	victim int
 	disk   *smallDisk
-	// all is seeded with the addresses of all nodes, one with only the victim's.
+	// Clients configured with every node's address, and with only the victim's.
 	all, one *client.Client
 	epoch    *ring.Epoch
 	single   client.Bucket // has N=1

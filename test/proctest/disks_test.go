@@ -69,10 +69,9 @@ func layout(t *testing.T, cl *client.Client) (*ring.Epoch, client.Bucket) {
 	return nil, client.Bucket{}
 }
 
-// forceReadRepair triggers read repair on all owners for writes made just before nodes were killed.
-// If the coordinator is killed together with an owner that has not stored the write, no hint
-// exists, and only a read detects the difference. Earlier and later writes must converge without
-// reads.
+// forceReadRepair reads the records' keys from all owners to trigger read repair. Use it only for
+// writes made just before nodes were killed: if the coordinator dies together with an owner that
+// has not stored the write, no hint exists. All other writes must converge without reads.
 func forceReadRepair(t *testing.T, c *Cluster, cl *client.Client, records []*record) {
 	t.Helper()
 	for range 2 { // the second pass waits for the asynchronous repairs of the first

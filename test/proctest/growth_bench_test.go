@@ -12,7 +12,8 @@ import (
 	"github.com/starling-db/starling/node/config"
 )
 
-// BenchmarkLoadGrowth compares the time to store 1,000,000 small items with the time to store 100,000. The two loads take turns, each on a new cluster.
+// BenchmarkLoadGrowth compares the time to store 1,000,000 small items with the time to store
+// 100,000. The two sizes alternate, and each run uses a new cluster.
 func BenchmarkLoadGrowth(b *testing.B) {
 	var few, many []float64
 	for b.Loop() {
@@ -25,7 +26,8 @@ func BenchmarkLoadGrowth(b *testing.B) {
 	b.ReportMetric(0, "ns/op")
 }
 
-// secondsToLoad stores items of 16 bytes on three new nodes. The nodes have the default caches, and share the processors evenly.
+// secondsToLoad returns the time to store the given number of 16-byte items on three new nodes. The
+// nodes have the default cache sizes, and share the CPUs evenly.
 func secondsToLoad(b *testing.B, items int) float64 {
 	const nodes = 3
 	usual := config.Default()

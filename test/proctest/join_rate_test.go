@@ -23,7 +23,7 @@ func TestJoinRate(t *testing.T) {
 	c := New(t, Options{Nodes: 3})
 	tr := newTraffic(c)
 	storeItems(t, tr, *joinFlag)
-	// A node considers clients active for a few seconds after their last request.
+	// Wait until the nodes consider themselves idle, a few seconds after the last client request.
 	time.Sleep(5 * time.Second)
 	cl := c.Client()
 	const most = 8 << 20
@@ -46,8 +46,8 @@ func TestJoinRate(t *testing.T) {
 	}
 }
 
-// join adds a node and measures the rate at which it streams its new ranges. most is the limit in
-// bytes per second, or 0 for none.
+// join adds a node and checks the rate at which it streams its new ranges. The last argument is the
+// limit in bytes per second, or 0 for none.
 func join(t *testing.T, n *Node, c *Cluster, cl *client.Client, most float64) {
 	t.Helper()
 	var err error

@@ -19,8 +19,8 @@ import (
 var stallsFlag = flag.String("stalls", "", "a thread of the kernel, such as kdamond.0: operations during which it ran are left out of latencies that are compared")
 
 const (
-	// An operation is excluded if it was in flight between stallBefore before and stallAfter after
-	// an observed stall.
+	// An operation is excluded from the latencies if it overlaps the window [t-stallBefore,
+	// t+stallAfter] around a stall observed at time t.
 	stallBefore, stallAfter = 15 * time.Millisecond, 25 * time.Millisecond
 	// minStall is the minimum CPU time between two polls that counts as a stall.
 	minStall = 300 * time.Microsecond

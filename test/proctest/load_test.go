@@ -16,7 +16,7 @@ import (
 	"github.com/starling-db/starling/test/history"
 )
 
-// bucket always exists; N is 3 and R and W are quorum there.
+// bucket is the default bucket, which always exists. It has N=3, and quorum reads and writes.
 const bucket = "default"
 
 // record is the client's view of one write, across all attempts.
@@ -38,7 +38,7 @@ func (r *record) took() time.Duration { return r.end.Sub(r.start) }
 // loadOptions configures a write load.
 type loadOptions struct {
 	writers int // defaults to 16
-	// put and get are options of every call.
+	// The call options for every put and every get.
 	put, get []client.CallOption
 	// retryUntilAcked retries an unacknowledged write with the same request ID until the retry timeout.
 	retryUntilAcked bool
@@ -46,7 +46,7 @@ type loadOptions struct {
 	pause time.Duration
 	// keys limits each writer to this many private keys, which it overwrites. Zero means no limit.
 	keys int
-	// discardRecords discards the records, for long-running loads.
+	// discardRecords disables the recording of writes, to bound the memory of long-running loads.
 	discardRecords bool
 }
 

@@ -61,7 +61,8 @@ func TestWithoutIPv6(t *testing.T) {
 	anyHost := func(addr string) string { return addr[strings.LastIndexByte(addr, ':'):] }
 	n.Process.Args = append([]string{n.Process.Binary}, append(n.Process.Args,
 		"--client-addr", anyHost(n.Client), "--peer-addr", anyHost(n.Peer), "--gossip-addr", anyHost(n.Gossip), "--http-addr", anyHost(n.HTTP))...)
-	// Otherwise the node advertises another interface of the machine, and the client follows it there.
+	// Advertise the loopback addresses. Otherwise the node would advertise another network
+	// interface, and the client would connect to that.
 	n.Process.Args = append(n.Process.Args,
 		"--client-advertise", n.Client, "--peer-advertise", n.Peer, "--gossip-advertise", n.Gossip)
 	n.Process.Binary = self

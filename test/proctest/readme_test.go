@@ -19,7 +19,7 @@ import (
 	"github.com/starling-db/starling/test/long"
 )
 
-// shellBlocks returns the commands of a page of the documentation, block by block.
+// shellBlocks returns the contents of each sh code block in a documentation page.
 func shellBlocks(t *testing.T, page string) (blocks []string) {
 	t.Helper()
 	text, err := os.ReadFile(filepath.Join("../..", page))
@@ -70,7 +70,8 @@ func TestQuickStart(t *testing.T) {
 		t.Fatalf("want %q followed by client commands, got %q", start, blocks)
 	}
 	out := startDevShell(t)(strings.Join(blocks[1:], ""))
-	// Both gets print the value. Its position is not fixed, because stdout is buffered.
+	// Count occurrences instead of checking their order, which varies because stdout is buffered.
+	// The value appears twice, once for each get.
 	for want, times := range map[string]int{"3 replicas": 1, "2 apples": 2, "2 of 2 required": 1} {
 		if got := strings.Count(out, want); got != times {
 			t.Errorf("%q appears %d times, want %d, in:\n%s", want, got, times, out)

@@ -58,8 +58,8 @@ var ringChanges = []ringChange{
 		n := m.nodes[0]
 		n.Kill()
 		m.must(os.RemoveAll(n.Dir))
-		// Staging waits until all peers consider the node dead. They would reject the restarted
-		// node before then.
+		// Stage the change before the restart. Staging waits until all peers consider the node
+		// dead, and until then they would reject the restarted node.
 		m.stage(client.RingChange{Kind: client.ReplaceNode, Node: n.Name})
 		m.must(n.Start())
 		return client.RingChange{Kind: client.ReplaceNode, Node: n.Name}
@@ -97,8 +97,8 @@ func hasMember(r *client.RingDescription, c client.RingChange) bool {
 // killStage is a stage of a rebalance at which a node can be killed.
 type killStage struct {
 	name string
-	// reachedBy reports whether n has reached the stage in the rebalance that began at epoch. said is
-	// the node's log output since the change was staged.
+	// reachedBy reports whether n has reached the stage in the rebalance that began at epoch. It
+	// receives the node's log output since the change was staged.
 	reachedBy func(n *Node, said string, epoch uint64) bool
 	// skipFor lists the changes that lack this stage.
 	skipFor []string

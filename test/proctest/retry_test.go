@@ -26,7 +26,8 @@ func TestLostReply(t *testing.T) {
 	repeated := 0
 	for n := range puts {
 		key := client.NewKey(fmt.Sprint(lostKey, n), "")
-		// The client refreshes the ring after a failure. Wait, so that this reply is not dropped.
+		// Wait for the ring refresh that follows the previous failure, so that the proxy does not
+		// drop its reply.
 		time.Sleep(250 * time.Millisecond)
 		before := p.cuts.Load()
 		p.armed.Store(true)

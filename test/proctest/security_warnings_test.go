@@ -9,8 +9,9 @@ import (
 	"github.com/starling-db/starling/test/long"
 )
 
-// TestSecurityWarnings asks the first node about a second node that has --auth off and a third
-// whose certificate is about to expire. The first two nodes renew their own certificates.
+// TestSecurityWarnings checks that status and doctor warn about other nodes: n2 runs with --auth
+// off, and the certificate of n3 is about to expire. n1 and n2 renew their own certificates, so
+// they must cause no expiry warning.
 func TestSecurityWarnings(t *testing.T) {
 	long.Test(t)
 	c := prepare(t, Options{Nodes: 3})

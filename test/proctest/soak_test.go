@@ -38,7 +38,7 @@ const (
 	sampleEvery  = time.Second
 	killEvery    = 20 * time.Second
 	soakDowntime = 4 * time.Second
-	// soakKeys is how many keys each of the writers replaces in turn.
+	// soakKeys is the number of keys that each writer overwrites round-robin.
 	soakKeys = 2000
 )
 

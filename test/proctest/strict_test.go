@@ -17,10 +17,9 @@ import (
 	"github.com/starling-db/starling/test/long"
 )
 
-// refusalBound limits how long a write may take to be rejected once the failure has been detected.
-// It applies directly to the median. The limit for an individual write adds the scheduling delay,
-// measured concurrently on calls that contact no replica, because a busy machine can delay any call
-// beyond this bound.
+// refusalBound limits the median latency of a rejected write once the node failure has been
+// detected. A busy machine can delay any single call beyond this bound, so the limit for an
+// individual write adds the scheduling delay that delayProbe measures.
 const refusalBound = 100 * time.Millisecond
 
 // TestStrict kills two of five nodes under a strict-quorum load. Writes that lack a quorum must

@@ -161,7 +161,7 @@ func (c *Cluster) makeCerts(args ...string) string {
 	return dir
 }
 
-// starling runs a command on the cluster.
+// starling runs a CLI command against the first node and returns its combined output.
 func (c *Cluster) starling(args ...string) (string, error) {
 	cmd := exec.Command(c.Binary, args...)
 	cmd.Env = append(spawn.ServerEnviron(), "STARLING_ADDR="+c.Node(0).Client)
@@ -169,7 +169,8 @@ func (c *Cluster) starling(args ...string) (string, error) {
 	return string(out), err
 }
 
-// checkCredentials tries each port with each kind of certificate, and without.
+// checkCredentials checks that each port accepts only authorized callers, by connecting with each
+// kind of certificate and without one.
 func (c *Cluster) checkCredentials(t *testing.T, certs string) {
 	t.Helper()
 	app, other := c.makeCerts("client", "app", "--dir", certs), c.makeCerts("init", "--cluster", c.Name)

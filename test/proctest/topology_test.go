@@ -20,11 +20,12 @@ import (
 
 var topologyItemsFlag = flag.Int("reshape-items", 2000, "how many items of 1 KiB TestTopologyChanges stores before nodes come and go")
 
-// With few items, the duration of a rebalance under load depends on the number of ranges.
+// The partition count is a flag because, with few items, it determines how long a rebalance takes
+// under load.
 var topologyPartitionsFlag = flag.Int("reshape-partitions", 64, "how many partitions the cluster of TestTopologyChanges has")
 
-// Servers and clients share one machine, which needs spare capacity for three more servers. The
-// cost of a rebalance cannot be measured if the CPUs are already saturated.
+// The pause limits the load: servers and clients share one machine, which needs spare capacity for
+// three more servers. The cost of a rebalance cannot be measured if the CPUs are already saturated.
 var topologyPauseFlag = flag.Duration("reshape-pause", 40*time.Millisecond, "how long each writer of registers waits after a write in TestTopologyChanges")
 
 // topologyLoadRate is the measured load in operations per second. It excludes the register workload,
@@ -101,8 +102,8 @@ func (c *Cluster) measureBaseline(tr *traffic, members string) phase {
 	return p
 }
 
-// measureRebalance stages and applies changes, and runs a load until the rebalance completes. It compares the
-// latency with the baseline in rest.
+// measureRebalance stages and applies changes, and runs a load until the rebalance completes. It
+// compares the latency with the given baseline.
 func (c *Cluster) measureRebalance(tr *traffic, cl *client.Client, s *stalls, rest phase, what string, changes func() []client.RingChange) {
 	c.t.Helper()
 	ctx, cancel := context.WithTimeout(context.Background(), 10*time.Minute)

@@ -64,8 +64,8 @@ func (o *operator) start(nodes int, tls bool) *Cluster {
 	return c
 }
 
-// TestTotalLoss loses a TLS cluster with three buckets and two users, and recovers it into a smaller
-// cluster with the one command in docs/operate/backup.md.
+// TestTotalLoss kills all nodes of a TLS cluster with three buckets and two users. The single
+// restore command in docs/operate/backup.md must recover everything into a new, smaller cluster.
 func TestTotalLoss(t *testing.T) {
 	long.Test(t)
 	blocks := slices.DeleteFunc(shellBlocks(t, "docs/operate/backup.md"), func(b string) bool { return !strings.Contains(b, "restore --all") })

@@ -33,7 +33,8 @@ func TestKilledTransactionCoordinator(t *testing.T) {
 	}
 }
 
-// startVictims starts three nodes, of which the first kills itself after a step.
+// startVictims starts three nodes. The first kills itself after the given step of the commit
+// protocol.
 func startVictims(t *testing.T, binary string, step transaction.ProtocolStep) *Cluster {
 	c := prepare(t, Options{Nodes: 3, Binary: binary})
 	for i, settings := range []seam.Settings{{KillAfter: step}, {}, {}} {

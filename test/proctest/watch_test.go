@@ -12,8 +12,7 @@ import (
 
 // detection records when the surviving nodes detected a failure.
 type detection struct {
-	// avoided is when the last survivor stopped using the lost nodes, and confirmed is when the
-	// last survivor declared them dead.
+	// The times at which the last survivor stopped using the failed nodes, and declared them dead.
 	avoided, confirmed time.Time
 }
 

@@ -13,12 +13,13 @@ import (
 	"github.com/starling-db/starling/test/history"
 )
 
-// Observation is the state of all nodes that can serve a request, now or after a restart. An
-// observer that cannot inspect one of those nodes must discard the observation.
+// Observation is a snapshot of the ring state on all nodes that can serve a request, now or after a
+// restart. An observer that cannot inspect one of those nodes must discard the observation.
 type Observation struct {
 	// Start and End bound the time at which the nodes were inspected, on the clock of the history.
 	Start, End time.Duration
-	// Epoch is the newest epoch that any node knows. Oldest is the number of the oldest.
+	// Epoch is the newest ring epoch that any node knows. Oldest is the epoch number of the node
+	// that lags the most.
 	Epoch  *ring.Epoch
 	Oldest uint64
 	// Streaming reports whether an owner may still lack data of a partition of Epoch.

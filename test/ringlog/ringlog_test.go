@@ -20,7 +20,8 @@ func must[T any](v T, err error) T {
 	return v
 }
 
-// TestOwnerChanges observes a join of a fifth node once a second.
+// TestOwnerChanges checks the periods that OwnerChanges derives from scripted observations, one per
+// second, of a fifth node joining.
 func TestOwnerChanges(t *testing.T) {
 	var members []ring.Member
 	for i := range 5 {
@@ -31,7 +32,8 @@ func TestOwnerChanges(t *testing.T) {
 	joint := must(before.Begin(must(ring.PlanChanges(before.Base, []ring.Change{{Kind: ring.AddNode, Node: joiner, Weight: 1}}, 2))))
 	committed, aborted := must(joint.Commit()), must(joint.Abort())
 
-	// One letter is one observation. A dot is an observation that failed.
+	// Each letter in a test case stands for one observation of the cluster state below. A dot is an
+	// observation that failed.
 	states := map[rune]struct {
 		epoch            *ring.Epoch
 		lag              uint64

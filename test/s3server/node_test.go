@@ -42,8 +42,8 @@ func (s *server) startNode() (*proctest.Cluster, func(...string) (string, error)
 
 func errOf(_ string, err error) error { return err }
 
-// TestRestoreFromOlderVersions backs up a node, replaces the current version of every object, and
-// restores into a new cluster.
+// TestRestoreFromOlderVersions backs up a node, and then overwrites or deletes every object in the
+// archive. A new cluster must still restore the data from the older S3 object versions.
 func TestRestoreFromOlderVersions(t *testing.T) {
 	s := start(t)
 	if out, err := s.maintain("init"); err != nil || strings.Contains(out, "If-None-Match") {

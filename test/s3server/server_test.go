@@ -24,10 +24,11 @@ import (
 	"github.com/starling-db/starling/test/proctest"
 )
 
-// program is installed by version, so that its dependencies stay out of go.mod.
+// program is the S3 server. It is installed with go install, so that its dependencies stay out of
+// go.mod.
 const program = "github.com/versity/versitygw/cmd/versitygw@v1.8.0"
 
-// The names are those in deploy/s3/bucket-policy.json.
+// The bucket, prefix and role names must match deploy/s3/bucket-policy.json.
 const (
 	bucket, prefix    = "backup", "prod/"
 	node, maintenance = "starling-node", "starling-maintenance"
@@ -141,7 +142,8 @@ func shippedPolicy(t *testing.T) string {
 
 func (s *server) path(name string) string { return filepath.Join(s.dir, name) }
 
-// location has no region, so that the tests cover its detection.
+// location returns the archive's URL. It omits the region, so that the tests cover region
+// detection.
 func (s *server) location() string {
 	return "s3://" + bucket + "/" + prefix + "?endpoint=http://" + s.addr
 }

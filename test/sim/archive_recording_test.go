@@ -15,15 +15,16 @@ import (
 	"github.com/starling-db/starling/test/memarchive"
 )
 
-// recording is an archive that real nodes wrote, and the client's record of what it should contain.
+// recording is a backup archive written by real nodes, with the client's history of writes as the
+// expected contents.
 type recording struct {
 	place    *memarchive.Backend
 	from, to time.Time
 	buckets  []*recordedBucket
 }
 
-// recordedBucket is one incarnation of a bucket name. It came into existence between created and
-// opened, and ceased to exist between closed and dropped.
+// recordedBucket is the history of one bucket; a recreated bucket has a new one. The first two
+// times bracket its creation or restore, and the last two bracket its drop.
 type recordedBucket struct {
 	name                             string
 	created, opened, closed, dropped time.Time
@@ -42,9 +43,9 @@ type recordedWrite struct {
 	start, end time.Time
 }
 
-// contents is the oracle: it returns the bucket's items at a time, and the keys that a restore need
-// not reproduce. Those had a write in flight, changed in the last second before the drop, or changed
-// again before exact, the next exact time that the plan announced.
+// contents returns the items expected in a restore of the bucket to time at, and the keys whose
+// restored value is unpredictable. Those keys had a write in flight, changed in the last second
+// before the drop, or changed between at and exact, the next time that can be restored exactly.
 func (b *recordedBucket) contents(at, exact time.Time) (items map[string]string, unsure map[string]bool) {
 	items, unsure = map[string]string{}, map[string]bool{}
 	for _, w := range b.writes {
@@ -63,7 +64,7 @@ func (b *recordedBucket) contents(at, exact time.Time) (items map[string]string,
 	return items, unsure
 }
 
-// bucketAt returns the bucket that may have had a name at a time, or nil.
+// bucketAt returns the bucket with the given name that may have existed at the given time, or nil.
 func (r *recording) bucketAt(name string, at time.Time) *recordedBucket {
 	for _, b := range r.buckets {
 		if b.name == name && b.created.Before(at) && (b.dropped.IsZero() || !b.dropped.Before(at)) {
@@ -73,7 +74,7 @@ func (r *recording) bucketAt(name string, at time.Time) *recordedBucket {
 	return nil
 }
 
-// recorder drives a cluster and keeps a recording.
+// recorder runs a workload on a cluster to produce a recording.
 type recorder struct {
 	*scriptedCluster
 	recording
@@ -194,7 +195,8 @@ func (r *recorder) setArchiving(on bool) {
 	r.must(err)
 }
 
-// restoreCopy restores a bucket within the recorded cluster. The copy's items are in no log segment.
+// restoreCopy restores a bucket under a new name in the recorded cluster. The restored items do not
+// appear in the archive's log segments.
 func (r *recorder) restoreCopy(from, to string) {
 	b := &recordedBucket{name: to, created: time.Now(), restored: true}
 	plan, err := r.c.admin(0).RestoreBucket(r.Context(), &pb.RestoreBucketRequest{Bucket: from, To: to, Apply: true})
@@ -213,7 +215,8 @@ func (r *recorder) restoreCopy(from, to string) {
 	b.opened, r.buckets = time.Now(), append(r.buckets, b)
 }
 
-// awaitRestore waits until a bucket opens, or returns why the archive is too incomplete for that.
+// awaitRestore waits for a bucket's restore to end. It returns "" on success, or the reported
+// problem if the archive is incomplete.
 func (r *scriptedCluster) awaitRestore(bucket string) (problem string) {
 	r.await("the restore ends", time.Minute, func() error {
 		a, err := r.c.admin(0).DescribeArchive(r.Context(), &pb.DescribeArchiveRequest{})

@@ -22,8 +22,8 @@ import (
 	"github.com/starling-db/starling/test/memcluster"
 )
 
-// archivedBank is a cluster with backups and the linearizable buckets "a" and "b". Its coordinators
-// can stall in a transaction.
+// archivedBank is a test cluster with backups enabled and the linearizable buckets "a" and "b".
+// Tests can pause a transaction's coordinator after any step of the commit protocol.
 type archivedBank struct {
 	*testing.T
 	c           *client.Client
@@ -99,7 +99,8 @@ func (b *archivedBank) AfterStep(s transaction.ProtocolStep) {
 	}
 }
 
-// stalled runs a transaction up to a step. finish runs the rest.
+// stalled starts a transaction and returns once its coordinator has paused after the given step.
+// finish resumes the transaction and waits for it to commit.
 func (b *archivedBank) stalled(at transaction.ProtocolStep, actions ...client.Action) (finish func()) {
 	b.stall.Store(&at)
 	result := make(chan error, 1)
@@ -130,7 +131,7 @@ func (b *archivedBank) contents(bucket string) map[string]string {
 	return out
 }
 
-// restored returns the contents of a bucket's restore.
+// restored restores a bucket to the given time under a new name, and returns the copy's contents.
 func (b *archivedBank) restored(bucket string, at time.Time) map[string]string {
 	b.numRestores++
 	to := fmt.Sprint("copy", b.numRestores)
@@ -139,7 +140,8 @@ func (b *archivedBank) restored(bucket string, at time.Time) map[string]string {
 	return b.contents(to)
 }
 
-// awaitRestore returns a bucket once it is open, or after 20 s.
+// awaitRestore waits up to 20 s for a bucket's restore to finish, and returns the bucket either
+// way.
 func (b *archivedBank) awaitRestore(name string) client.Bucket {
 	for deadline := time.Now().Add(20 * time.Second); ; {
 		time.Sleep(2 * time.Second) // also lets all nodes learn of a new bucket

@@ -50,7 +50,9 @@ func TestUndoWithOnlyLaterState(t *testing.T) {
 	withArchivedBank(t, 1, func(b *archivedBank) {
 		before := b.nextSecond()
 		b.stalled(transaction.StepLocked, b.item("a", "y").Add(1))()
-		// The archive gets the first write only as part of a proposal that is rejected later.
+		// Make the state of x at one second unrecoverable: the archive sees its first write only
+		// inside a Paxos proposal whose request is later rejected. An undo that starts or ends at
+		// that second must fail.
 		first, rejected := b.written([]byte("1")), b.requestID(time.Now())
 		b.accept("a", "x", causal.ApplyRegisterWrite(first, nextDot(), causal.Write{RequestID: rejected}, 0))
 		ambiguous := b.nextSecond()
@@ -74,11 +76,13 @@ func TestUndoWithOnlyLaterState(t *testing.T) {
 	})
 }
 
-// The locks are older than the low watermark of the full backup, so the restore skips them in the log.
+// A restore must also resolve the transaction locks that it finds only in a full backup. These
+// locks are older than the backup's low watermark, so the restore skips their log entries.
 func TestRestoreOfLocksInFullBackup(t *testing.T) {
 	withArchivedBank(t, 1, func(b *archivedBank) {
-		b.stalled(transaction.StepLocked, b.item("b", "x").Add(1))() // creates the bucket of records
-		// Recovery ignores the locks until their attempts are overdue, so date the attempts ahead.
+		b.stalled(transaction.StepLocked, b.item("b", "x").Add(1))() // creates the transaction record bucket
+		// Give the transaction attempts future timestamps, so that background recovery leaves their
+		// locks alone until then.
 		due := time.Now().Add(5 * time.Minute)
 		lock := func(key string) *causal.Lock {
 			id := b.requestID(due)

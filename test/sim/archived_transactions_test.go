@@ -26,7 +26,7 @@ func TestRestoreResolvesLocks(t *testing.T) {
 		finish()
 		finish = b.stalled(transaction.StepCommitted, b.item("a", "x").Add(-30), b.item("b", "new").Add(30),
 			b.item("b", "old").Delete(), b.item("b", "checked").Check(client.IfAtLeast(1)))
-		b.want(b.contents("a"), "map[x:69 y:1]") // applies the lock in this bucket only
+		b.want(b.contents("a"), "map[x:69 y:1]") // the scan resolves only this bucket's lock
 		committed := b.nextSecond()
 		finish()
 		time.Sleep(10 * time.Second)
@@ -47,7 +47,8 @@ func TestRestoreWithoutRecords(t *testing.T) {
 		b.must(nil, b.c.SetArchiving(b.Context(), false))
 		time.Sleep(5 * time.Second)
 		b.must(b.c.RestoreBucket(b.Context(), r))
-		// Before the node starts, damage all metadata that lists the bucket of records.
+		// Before the node begins the restore, corrupt every archived metadata object that lists the
+		// internal bucket of transaction records.
 		for _, name := range b.archive.Names() {
 			if strings.Contains(name, archive.MetadataPrefix) && !slices.Contains(before, name) {
 				b.must(nil, b.archive.Store().Replace(b.Context(), name, strings.NewReader("x"), 1))
@@ -149,7 +150,8 @@ func TestUndoOfTransactions(t *testing.T) {
 	}
 }
 
-// events returns the distinct events of a bucket from a time up to the current second, sorted.
+// events returns a bucket's change feed events from the given time until now, as sorted and
+// deduplicated key=value strings.
 func (b *archivedBank) events(bucket string, from time.Time) (out []string) {
 	until := b.nextSecond()
 	for changes, err := range b.c.Watch(b.Context(), bucket, client.WatchOptions{From: from}) {

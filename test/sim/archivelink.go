@@ -35,8 +35,8 @@ func (l *archiveLink) open(direct *store.Store) *store.Store {
 	return s.Apply(direct)
 }
 
-// cutArchiveLink stops one node's uploads in every other run. The outage outlasts all other faults,
-// so the archive catches up only if other nodes upload for that node.
+// cutArchiveLink stops one node's uploads in half of the runs with an archive. The outage outlasts
+// all other faults, so the archive catches up only if other nodes upload on that node's behalf.
 func (r *run) cutArchiveLink() {
 	rng := r.plan.rng("archive link")
 	if rng.IntN(2) == 0 || r.plan.Repair == 0 {

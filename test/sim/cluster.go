@@ -64,7 +64,7 @@ type member struct {
 
 func newCluster(p *Plan, t *trace) (*cluster, error) {
 	c := &cluster{trace: t, archive: memarchive.New()}
-	if p.Idle > 0 || p.hasBatches() { // a tap decodes every message, so other plans have none
+	if p.Idle > 0 || p.hasBatches() { // tap only if needed, because it decodes every message
 		c.tap = func(m message) tapAction {
 			c.batches.count(m)
 			return c.stalls.tap(m)

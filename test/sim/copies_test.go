@@ -10,9 +10,9 @@ import (
 	"github.com/starling-db/starling/storage"
 )
 
-// replicaTracker uses each store's WAL to track which disks hold each item, including the disks of stopped
-// nodes. It checks the invariant that a watched item's replica count never falls below its earlier
-// maximum, capped at the target count.
+// replicaTracker uses each store's WAL to track which disks hold each item, including the disks of
+// stopped nodes. It checks that a watched item never loses a replica, unless it has more than the
+// target number.
 type replicaTracker struct {
 	mu        sync.Mutex
 	holders   map[string]map[int]bool // set of nodes, by storage key

@@ -56,7 +56,7 @@ func (p *Plan) WithoutRepair() {
 	p.Faults = slices.DeleteFunc(p.Faults, Fault.isCorruption)
 }
 
-// placement maps items to their owners at the start of the run.
+// placement maps items to their owners, according to the ring at the time it was loaded.
 type placement struct {
 	layout  *ring.Layout
 	members map[ring.NodeID]int
@@ -124,7 +124,8 @@ func (in *injector) corrupt(ctx context.Context, f Fault) bool {
 	return in.flipBits(ctx, n.Store(), f, rng)
 }
 
-// corruptLeaves corrupts Merkle leaves. Every other leaf is chosen among the nonempty ones.
+// corruptLeaves corrupts the hashes and item counts of random Merkle leaves. Half of them are
+// chosen among the leaves that have items.
 func (in *injector) corruptLeaves(ctx context.Context, s *storage.Store, f Fault, rng *rand.Rand) (changed bool) {
 	for _, bucket := range in.placement.ids() {
 		used := usedLeaves(s, bucket)
@@ -174,7 +175,7 @@ func (in *injector) flipBits(ctx context.Context, s *storage.Store, f Fault, rng
 	return hit > 0
 }
 
-// markCorrupted marks an item and reports whether it was unmarked.
+// markCorrupted records that an item is corrupted. It returns false if the item already was.
 func (in *injector) markCorrupted(k storage.Key) bool {
 	in.mu.Lock()
 	defer in.mu.Unlock()
@@ -204,8 +205,8 @@ func (in *injector) listKeys(ctx context.Context, s *storage.Store) (keys []stor
 	return keys
 }
 
-// heldElsewhere returns the digest of an owner's replica, and whether another running owner's
-// replica subsumes it.
+// heldElsewhere returns the digest of the item in s, and reports whether another running owner has
+// stored or superseded all of its versions.
 func (in *injector) heldElsewhere(ctx context.Context, s *storage.Store, k storage.Key, at int) (causal.Digest, bool) {
 	owners := in.placement.owners(k.Bucket, k.Token)
 	own, err := s.Get(ctx, k)

@@ -210,8 +210,8 @@ func (m *rebalanceObserver) runOperation(op operation) {
 	}
 }
 
-// storeHintOnLeaver stores a hint on the leaving node for an owner that lacks the item, and blocks hinted
-// handoff until the node has left the ring.
+// storeHintOnLeaver stores a hint on the leaving node for an owner that lacks the item, and blocks
+// hinted handoff until the leaving node is out of the ring.
 func (m *rebalanceObserver) storeHintOnLeaver() {
 	var k storage.Key
 	for i := 0; k.Partition == nil || slices.Contains(m.owners(k), leaver); i++ {
@@ -286,14 +286,16 @@ func (m *rebalanceObserver) checkCompleted(op operation) error {
 	time.Sleep(time.Second) // wait for any crash at that step
 	for _, i := range m.all() {
 		if m.scriptedCluster.c.running(i) == nil {
-			// A departed node is restarted too, until it has handed off its data.
+			// This includes a node that left the ring: it is restarted until it has handed off its
+			// data.
 			return fmt.Errorf("%s is down", nodeName(i))
 		}
 	}
 	return nil
 }
 
-// isDeparting reports whether any node's metadata lists the given node as departed but not yet gone.
+// isDeparting reports whether any node's cluster metadata shows that the given node has left the
+// ring but has not finished handing off its data.
 func (m *rebalanceObserver) isDeparting(node int) bool {
 	id := hex.EncodeToString(m.idOf(node))
 	m.observerMu.Lock()

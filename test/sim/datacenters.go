@@ -8,13 +8,14 @@ import (
 )
 
 // Minimum sizes of the datacenter-aware quorums for five owners split 3:2 across two datacenters.
-// Quorums that intersect according to these sizes also intersect in fact.
+// The checkers use them as R and W: whenever R + W > N, the real quorums also intersect.
 const (
 	localQuorumSize = 2
 	eachQuorumSize  = 4
 )
 
-// relayedBytes is a value size at which one owner relays the write within its datacenter.
+// relayedBytes is a value size large enough that the coordinator sends a write to only one owner in
+// a remote datacenter, which relays it to the others.
 const relayedBytes = 4 << 10
 
 // InDatacenters splits the nodes across two datacenters. All sessions use datacenter-aware

@@ -13,8 +13,8 @@ func useDataTypes(p *Plan) {
 	p.DataTypes, p.Repair, p.Sessions = true, 10*time.Second, p.Sessions[:1]
 }
 
-// extendUntilFolding repeats a plan's network partitions and crashes at a time when the counter
-// writers of its first part are being folded, and its tombstones purged.
+// extendUntilFolding lengthens a plan and repeats its network partitions and crashes 100 s later.
+// By then, nodes are folding (compacting) the counters' per-writer totals and purging tombstones.
 func extendUntilFolding(p *Plan) {
 	const delay = 100 * time.Second
 	for _, f := range p.Faults {
@@ -40,7 +40,7 @@ func TestDataTypesInPartitions(t *testing.T) {
 	long.Test(t)
 	p := NewPlan(repeatedPartitionEvery - 1)
 	useDataTypes(p)
-	p.Repair = 0 // hints must suffice; this also disables the archive, whose key the planted bugs lack
+	p.Repair = 0 // rely on hints; also disables backups, whose key file TestPlanted lacks
 	for _, v := range simulate(t, p).Violations {
 		t.Error(v)
 	}

@@ -165,7 +165,8 @@ func (d *deleteScenario) fill(n int) {
 	}, func(int) bool { return true })
 }
 
-// forEachItem concurrently calls do for each item selected by of, retrying on other nodes after errors.
+// forEachItem concurrently calls do for each item that the predicate selects. After an error, it
+// retries on another node.
 func (d *deleteScenario) forEachItem(do func(i, at int, id []byte) error, of func(i int) bool) {
 	var next atomic.Int64
 	ids := newSeededReader(d.rng)
@@ -208,8 +209,8 @@ func (d *deleteScenario) deleteMost() {
 	}, d.deleted)
 }
 
-// crashOthers repeatedly crashes and restarts a random node with an index below but, until ctx
-// ends.
+// crashOthers repeatedly crashes and restarts a random node whose index is below the given one,
+// until ctx ends.
 func (d *deleteScenario) crashOthers(ctx context.Context, but int) {
 	for sleep(ctx, 300*time.Millisecond) == nil {
 		i := d.rng.IntN(but)

@@ -11,21 +11,24 @@ import (
 	"github.com/starling-db/starling/test/history"
 )
 
-// A detour moves partitions away from some owners and back. In between, clients delete items and
-// then pause until the tombstones are purged, while the former owners keep their copies.
+// A detour is a pair of topology changes that moves partitions away from some owners and later
+// back. In between, clients delete items and then pause until the tombstones are purged. The former
+// owners keep their stale replicas, which must not resurrect the deleted items.
 const (
 	// One plan in detourEvery has a detour.
 	detourEvery = 24
 	// detourStart is when the partitions move away, and idleFrom when the clients pause.
 	detourStart = 6 * time.Second
 	idleFrom    = 16 * time.Second
-	// idleFor covers the retry window and the watermark rounds that a purge waits for.
+	// idleFor is the length of the clients' pause. It covers the retry window and the watermark
+	// rounds that must pass before a tombstone is purged.
 	idleFor = 110 * time.Second
 	// detourItems is the number of contended items in each bucket; each has its own partition key.
 	detourItems = 32
 )
 
-// detour adds a detour to a plan without topology changes.
+// detour adds two topology changes that move partitions away and back, with a client pause for
+// tombstone GC in between. The plan must have no other topology changes.
 func (p *Plan) detour(rng *rand.Rand) {
 	const resume = idleFrom + idleFor
 	p.Repair, p.Turnover, p.Spread, p.Idle = 10*time.Second, time.Hour, detourItems, idleFor
@@ -35,7 +38,7 @@ func (p *Plan) detour(rng *rand.Rand) {
 		{Kind: Reweigh, At: detourStart, Node: node, Weight: 3},
 		{Kind: Reweigh, At: resume - time.Second, Node: node, Weight: 1},
 	}
-	// A lost disk or a long fault would hold up the purge.
+	// Remove disk losses and long faults, which would delay tombstone GC.
 	p.Faults = slices.DeleteFunc(p.Faults, func(f Fault) bool {
 		return f.Kind == DiskWiped || f.Kind == DiskReverted || f.For > idleFrom
 	})
@@ -81,8 +84,9 @@ func (s *session) runWithIdle(ctx context.Context, idle time.Duration) {
 	s.run(ctx)
 }
 
-// forgetDeletes drops the contexts of the session's deletes. Once an item is purged, such a context
-// only asserts that the item is absent, whereas the checker takes it to name the last write.
+// forgetDeletes discards the causal contexts returned by the session's deletes. Once the tombstone
+// is purged, the server treats such a context as "if absent", whereas the checker would require
+// that delete to be the item's last write.
 func (s *session) forgetDeletes() {
 	deletes := map[history.WriteID]bool{}
 	for _, op := range s.log.Ops() {
@@ -94,8 +98,8 @@ func (s *session) forgetDeletes() {
 // stalls counts the active faults that block a step of a topology change.
 type stalls struct{ drops, transfers atomic.Int32 }
 
-// tap garbles the requests of the stalled steps. At a stable (even) epoch, a node sends ReadMoves
-// to learn whether it may drop a range.
+// tap fails the peer requests that the active faults block: PullRange for streaming, and ReadMoves
+// at a stable (even) epoch, which a node sends before it deletes a range that it no longer owns.
 func (s *stalls) tap(m message) tapAction {
 	switch {
 	case m.isReply:
@@ -106,7 +110,7 @@ func (s *stalls) tap(m message) tapAction {
 	return deliver
 }
 
-// stall begins one such fault and returns the function that ends it.
+// stall increments a count of active faults, and returns the function that decrements it.
 func stall(count *atomic.Int32) (heal func()) {
 	count.Add(1)
 	return func() { count.Add(-1) }

@@ -128,8 +128,9 @@ type mount struct {
 // maxDelayableWALSize is a WAL size safely below rotation: the smallest memtable is 256 KiB.
 const maxDelayableWALSize = 96 << 10
 
-// mayDelaySync reports whether a sync of the WAL may be delayed. When a memtable fills, Pebble
-// closes the WAL and waits for its last sync while holding a mutex that all writers need.
+// mayDelaySync reports whether the WAL is far enough from rotation to delay its sync. During
+// rotation, Pebble waits for the last sync while holding a mutex that all writers need, which would
+// stop synctest's clock.
 func (g *mount) mayDelaySync(log string) bool {
 	g.disk.mu.Lock()
 	defer g.disk.mu.Unlock()

@@ -13,8 +13,8 @@ import (
 	"github.com/starling-db/starling/storage"
 )
 
-// formerOwnerCluster is a cluster in which node old owns a partition again. It still has items that were
-// deleted, and whose tombstones were purged, while it was not an owner.
+// formerOwnerCluster is a cluster in which a node loses a partition and later owns it again. The
+// node still has items that were deleted, and whose tombstones were purged, in the meantime.
 type formerOwnerCluster struct {
 	*rebalanceScenario
 	ids   map[string]uint64 // bucket IDs by name
@@ -83,7 +83,8 @@ func TestFormerOwnerReturns(t *testing.T) {
 		if got := r.putIf(updated, ifSeen(afterDelete)); got.GetRefused() != 0 {
 			t.Errorf("a put with a context from after the delete is rejected: %v", got)
 		}
-		// docs/develop/leases.md states this limit: the fencing token is purged with the tombstone.
+		// A stale fencing token is now accepted, because the item's token was purged with its
+		// tombstone. docs/develop/leases.md documents this limitation.
 		older := &pb.ChangeRequest{Fence: 8, Action: &pb.ChangeRequest_Put{}}
 		if got := r.change(fenced, older); got.GetRefused() != 0 {
 			t.Errorf("a purged item still has its fencing token: %v", got)

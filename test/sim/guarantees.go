@@ -10,11 +10,11 @@ import (
 	"github.com/starling-db/starling/test/history"
 )
 
-// AddTokenSessions adds, to three plans in five, two sessions with a session token for each
+// AddTokenSessions adds clients that use session tokens to three of every five plans, two for each
 // non-linearizable bucket. They contend with the bucket's other sessions, mostly at R = W = 1. The
-// second one also writes enough new items to fill its token.
+// second one also writes enough new items to reach its token's capacity.
 //
-// NewPlan does not call it, because the planted bugs are matched to the plans of specific seeds.
+// NewPlan does not call it, because package planted relies on the plans of specific seeds.
 func (p *Plan) AddTokenSessions() {
 	if p.Seed%5 >= 3 {
 		return

@@ -97,7 +97,8 @@ func (s *tokenScript) check(behind int) {
 	s.must(s.c.awaitReady(healTimeout, s.all()))
 }
 
-// TestSessionGuarantees moves sessions between replicas that have missed writes.
+// TestSessionGuarantees checks that session tokens preserve the session guarantees, such as
+// read-your-writes, when a client switches to replicas that have missed writes.
 func TestSessionGuarantees(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s := newTokenScript(t)
@@ -111,7 +112,8 @@ func TestSessionGuarantees(t *testing.T) {
 	})
 }
 
-// addsNoMessage compares the peer requests with and without a token, while replicas are in step.
+// addsNoMessage checks that a session token causes no extra peer requests while all replicas are up
+// to date.
 func (s *tokenScript) addsNoMessage() {
 	count := func(token bool, level int) int64 {
 		var n atomic.Int64
@@ -182,7 +184,8 @@ func (s *tokenScript) retryAtStaleOwner() {
 	s.check(0)
 }
 
-// fullToken writes and reads more items than a token can list, while one owner misses all of them.
+// fullToken checks the session guarantees and the token's size after a session has written or read
+// more items than a token can list. One owner misses all of the writes.
 func (s *tokenScript) fullToken() {
 	key, nodes := s.item("full")
 	writer, reader := s.newSession(true), s.newSession(true)
@@ -203,7 +206,8 @@ func (s *tokenScript) fullToken() {
 	s.check(0)
 }
 
-// dataTypes writes through each node in turn without replication, and reads through all nodes.
+// dataTypes checks read-your-writes in LWW, merge and counter buckets. With replication blocked, it
+// writes through each node in turn and reads through all nodes.
 func (s *tokenScript) dataTypes() {
 	for _, name := range []string{"LWW", "MERGE", "COUNTER"} {
 		policy := pb.ConflictPolicy(pb.ConflictPolicy_value["CONFLICT_POLICY_"+name])
@@ -247,7 +251,8 @@ func (s *tokenScript) dataTypes() {
 	}
 }
 
-// onlyFallbackHasWrite loses the only owner that has acknowledged a sloppy write.
+// onlyFallbackHasWrite isolates the only owner that acknowledged a sloppy write. The session must
+// still read the write, from the fallback.
 func (s *tokenScript) onlyFallbackHasWrite() {
 	key, nodes := s.item("sloppy")
 	one := s.newSession(true)
@@ -259,7 +264,9 @@ func (s *tokenScript) onlyFallbackHasWrite() {
 	s.check(0)
 }
 
-// partition lets a session read from an isolated node whose clock is ahead, and then change sides.
+// partition makes a session read an item from an isolated node whose clock is ahead, and then
+// switch to the majority side. There, it can write another item, but its read and write of the
+// first item must fail with SESSION_BEHIND.
 func (s *tokenScript) partition() {
 	key, nodes := s.item("partition")
 	one, otherKey := s.newSession(true), history.Key{Bucket: key.Bucket, Partition: key.Partition, Sort: "other"}
@@ -273,8 +280,9 @@ func (s *tokenScript) partition() {
 	s.check(2)
 }
 
-// TestSessionReadsOwnWrites delays one node by 20 ms. After each write, it reads the item at R = 1
-// through every node, starting with the delayed one.
+// TestSessionReadsOwnWrites checks that reads at R = 1 never miss the session's own writes with a
+// session token, and sometimes do without one. One node is delayed by 20 ms, and each write is read
+// back through every node, starting with that one.
 func TestSessionReadsOwnWrites(t *testing.T) {
 	long.Test(t)
 	synctest.Test(t, func(t *testing.T) {

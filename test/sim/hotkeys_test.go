@@ -15,13 +15,15 @@ import (
 	"github.com/starling-db/starling/test/long"
 )
 
-// hotKey is an item on three nodes that a test overwrites through the nodes of its choice.
+// hotKey is a three-node test cluster and the key of one frequently overwritten item.
 type hotKey struct {
 	*scriptedCluster
 	k storage.Key
 }
 
-// TestHotKeys has one scenario for each rule on bounded histories in docs/internals/causality.md.
+// TestHotKeys checks that the causal history of a frequently overwritten item stays bounded without
+// losing or duplicating writes. It has one scenario for each such rule in
+// docs/internals/causality.md.
 func TestHotKeys(t *testing.T) {
 	long.Test(t)
 	for name, story := range map[string]func(hotKey){
@@ -85,7 +87,8 @@ func (h hotKey) restart(i int, up ...int) {
 	h.must(h.c.awaitReady(startTimeout, up))
 }
 
-// lateRetry: no node applies a request again after the item has evicted its id.
+// lateRetry checks that no node applies a retried write again after its request ID has been evicted
+// from the item's causal history.
 func lateRetry(h hotKey) {
 	first := h.request("first")
 	h.send(0, first)
@@ -99,7 +102,8 @@ func lateRetry(h hotKey) {
 	h.wantValues("hot")
 }
 
-// overtakenFirstAttempt: the item's only coordinator applies a request that many newer ones have overtaken.
+// overtakenFirstAttempt checks that a write is still applied if its first attempt arrives after
+// many newer writes, all through the same coordinator.
 func overtakenFirstAttempt(h hotKey) {
 	late := h.request("late")
 	h.overwrite(0, 200)
@@ -107,8 +111,9 @@ func overtakenFirstAttempt(h hotKey) {
 	h.wantValues("late")
 }
 
-// restartsWhileNodeIsDown: the version vector stops growing although nothing can be purged, the stale
-// version of the node that returns stays replaced, and the vector shrinks afterwards.
+// restartsWhileNodeIsDown repeatedly restarts the coordinator while a down node blocks garbage
+// collection. The item's version vector must stop growing anyway. When the node returns, its stale
+// version must stay superseded, and the vector must shrink.
 func restartsWhileNodeIsDown(h hotKey) {
 	stale := h.request("stale")
 	stale.Options = &pb.WriteOptions{W: replicas(3)}
@@ -129,7 +134,7 @@ func restartsWhileNodeIsDown(h hotKey) {
 	if actors() > most {
 		h.Errorf("the vector has grown from %d to %d entries in the last restarts", most, actors())
 	}
-	// The node returns with the stale version, which the next merge must not show.
+	// Restart the node that has the stale version. A merge must not resurrect that version.
 	before := h.state(0, h.k)
 	h.must(h.c.start(2))
 	h.must(h.c.awaitReady(startTimeout, h.all()))
@@ -147,7 +152,8 @@ func restartsWhileNodeIsDown(h hotKey) {
 	})
 }
 
-// setReadsAtQuorum: at R = 1, set still replaces a version that its coordinator has missed.
+// setReadsAtQuorum checks that a set (an unconditional overwrite) replaces a version that its
+// coordinator has missed, even at R = 1.
 func setReadsAtQuorum(h hotKey) {
 	if !h.storeOrphanWrite(h.k, causal.Write{Value: []byte("missed")}, 1, 2) {
 		h.Fatal("the owners rejected the write")

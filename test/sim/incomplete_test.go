@@ -30,9 +30,9 @@ const (
 	outcomeStopped  = "refused after it started"
 )
 
-// TestIncompleteArchives removes and damages random parts of archives that real nodes wrote, and
-// restores from them through a real node. Each restore must equal the client's record at the time
-// that it names, or be refused. Verify must agree.
+// TestIncompleteArchives removes and corrupts random parts of archives written by real nodes, and
+// restores from them. Each restore must either be rejected, or match the client's history at the
+// reported restore time. Archive verification must agree on which times are restorable.
 func TestIncompleteArchives(t *testing.T) {
 	long.Test(t)
 	const cases = 500 // per archive
@@ -75,7 +75,8 @@ type damager struct {
 
 	rng     *rand.Rand
 	caseLog []string
-	// corrupted is set if an object was modified, and replaceable if that was a full backup or pack.
+	// Whether any object was modified or truncated, and whether one of them was a full backup or a
+	// pack, whose data other objects may also hold.
 	corrupted, replaceable bool
 }
 
@@ -115,7 +116,8 @@ func restorable(r *maintenance.Report, at time.Time) bool {
 	return r.Restorable.Contains(archive.Span{From: boundary - 1, End: boundary})
 }
 
-// checkIntact checks that the recording is as varied as intended and causes no false refusals.
+// checkIntact checks that the undamaged archive has enough packs and full backups for the test,
+// passes verification, and is restorable for at least half of its seconds.
 func (d *damager) checkIntact() {
 	report := d.verify()
 	d.latest = report.Restorable.End().Next().Time()
@@ -154,7 +156,8 @@ func (d *damager) checkBoundaries() {
 	}
 }
 
-// checkClusterPlan checks that a cluster restore includes a bucket exactly if it existed.
+// checkClusterPlan checks that the plan of a cluster restore includes a bucket if and only if the
+// bucket existed at the restore time.
 func (d *damager) checkClusterPlan(name string, at time.Time) {
 	plan, err := d.c.admin(0).RestoreCluster(d.Context(), &pb.RestoreClusterRequest{AtMs: at.UnixMilli(), Cluster: d.cluster})
 	d.must(err)
@@ -164,8 +167,9 @@ func (d *damager) checkClusterPlan(name string, at time.Time) {
 	}
 }
 
-// checkFallbackAcrossDrop ends one node's log at each second around the drop and re-creation of a
-// bucket. A restore to the latest time must warn if it falls back to the earlier bucket.
+// checkFallbackAcrossDrop truncates one node's archived log at each second around the drop and
+// re-creation of a bucket. A restore to the latest time must warn if it falls back to the dropped
+// bucket.
 func (d *damager) checkFallbackAcrossDrop() {
 	earlier := d.rec.buckets[slices.IndexFunc(d.rec.buckets, func(b *recordedBucket) bool { return !b.dropped.IsZero() })]
 	newest := slices.MaxFunc(d.matching("/log/"), func(a, b string) int { return endOf(a).Compare(endOf(b)) })
@@ -192,8 +196,9 @@ func (d *damager) checkFallbackAcrossDrop() {
 	}
 }
 
-// verified reports whether the result of verify applies to a bucket at a time. Verify ignores a
-// restored bucket until two seconds after the first intact metadata that shows the end of the restore.
+// verified reports whether archive verification covers bucket b at the given time. It covers a
+// restored bucket only from two seconds after the first intact metadata object that shows the end
+// of the restore.
 func (d *damager) verified(b *recordedBucket, at time.Time) bool {
 	if !b.openAt(at) || !b.restored {
 		return b.openAt(at)
@@ -204,7 +209,8 @@ func (d *damager) verified(b *recordedBucket, at time.Time) bool {
 	})
 }
 
-// checkPlans checks that verify calls a time restorable exactly if all buckets can be planned.
+// checkPlans checks that verification reports a time as restorable if and only if a restore to that
+// time can be planned for every bucket.
 func (d *damager) checkPlans(report *maintenance.Report, at time.Time) {
 	var refusal error
 	for _, name := range []string{"default", "old", "new", "reused", "copy"} {
@@ -240,7 +246,7 @@ func (d *damager) someTime() time.Time {
 	return d.latest.Add(-time.Duration(d.rng.IntN(seconds)) * time.Second)
 }
 
-// choose returns a random part of the archive.
+// choose returns a description and the names of a random subset of the archive's objects.
 func (d *damager) choose() (what string, names []string) {
 	process := path.Dir(pick(d.rng, d.matching("/log/")...))
 	scope := pick(d.rng, "/", "/log/", path.Dir(process), path.Dir(process), process)
@@ -274,7 +280,7 @@ func (d *damager) choose() (what string, names []string) {
 
 // damage removes, truncates or modifies some parts of the archive.
 func (d *damager) damage() {
-	if d.rng.IntN(4) == 0 { // as prune does
+	if d.rng.IntN(4) == 0 { // like `backup prune`, remove the log objects that packs contain
 		d.caseLog = append(d.caseLog, "remove the originals of packs")
 		var names []archive.Name
 		for _, text := range d.matching("/log/") {
@@ -317,7 +323,8 @@ func (d *damager) oneCase() string {
 	return d.restore(pick(d.rng, "old", "new", "reused", "copy"), at, latest, afterPlanning, d.damage)
 }
 
-// restore calls damage before or after it plans a restore, checks the result, and returns the outcome.
+// restore restores a bucket, checks the result, and returns the outcome. It calls damage before the
+// restore is planned or, if afterPlanning is set, right after.
 func (d *damager) restore(bucket string, at time.Time, latest, afterPlanning bool, damage func()) string {
 	d.restores++
 	req := &pb.RestoreBucketRequest{Bucket: bucket, To: fmt.Sprint("restored", d.restores), Apply: true, Cluster: d.cluster}
@@ -374,7 +381,7 @@ func (d *damager) checkRefusal(report *maintenance.Report, bucket string, at tim
 	}
 }
 
-// checkContents compares a restored bucket with the oracle.
+// checkContents compares a restored bucket with the contents expected from the recorded writes.
 func (d *damager) checkContents(req *pb.RestoreBucketRequest, at, exact time.Time) {
 	b := d.rec.bucketAt(req.GetBucket(), at)
 	if b == nil {

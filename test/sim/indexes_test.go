@@ -16,7 +16,8 @@ import (
 	"github.com/starling-db/starling/test/indexcheck"
 )
 
-// TestIndexQueryRules queries replicas that differ, while some of them cannot answer.
+// TestIndexQueryRules runs index queries on diverged replicas while some owners do not answer. A
+// query must return each current value once, or fail if a partition lacks a quorum.
 func TestIndexQueryRules(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w, ctx := new(switchableTap), t.Context()
@@ -59,7 +60,8 @@ func TestIndexQueryRules(t *testing.T) {
 	})
 }
 
-// TestIndexEntryRules checks one store's entries around a build, a repair, a crash and a lock.
+// TestIndexEntryRules checks that a store's index entries match its records after a write during
+// the index build, a repair write and a crash. A transaction's pending value must also be indexed.
 func TestIndexEntryRules(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		ctx, fs, id, must := t.Context(), vfs.NewCrashableMem(), storage.IndexID{Bucket: 1}, (&scriptedCluster{T: t}).must

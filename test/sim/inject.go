@@ -35,8 +35,8 @@ type injector struct {
 	missed             int // faults that had no target
 	stopped            int // nodes that stopped on their own
 	moves, departed    int // topology changes started; nodes that left and stopped
-	// joined holds every ID seen in a stable ring. members holds the indexes of the final members,
-	// and is nil until the ring has stabilized.
+	// joined holds every node ID seen in a stable ring. members holds the indexes of the final
+	// members, and is nil until the ring has stabilized.
 	joined  map[ring.NodeID]bool
 	members []int
 }

@@ -20,7 +20,7 @@ const linearBucket = "line"
 // of the plan is unaffected.
 func (p *Plan) linear(rng *rand.Rand) {
 	if len(p.Buckets) == 1 {
-		return // its syncs would also persist the memory bucket's writes
+		return // memory-only plan: a linearizable bucket's syncs would persist all writes
 	}
 	b := Bucket{Name: linearBucket, Policy: history.Linear, N: 3, Items: pick(rng, 1, 3)}
 	p.Buckets = append(p.Buckets, b)
@@ -103,7 +103,8 @@ func (s *session) change(op *history.Op, cond *pb.Condition) {
 		m.Action = &pb.ChangeRequest_Add{Add: op.Amount}
 	}
 	s.sendChange(op, m)
-	// Replicas do not record a rejected first attempt, so repeating it would be a new write.
+	// Save the write for a later resend, unless its condition failed on the first attempt. Replicas
+	// do not record such a rejection, so a resend would count as a new write.
 	if !op.ConditionFailed || op.Attempts > 1 {
 		m.Again = true
 		s.keep(oldWrite{op: *op, change: m})

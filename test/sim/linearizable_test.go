@@ -69,7 +69,8 @@ func createLinearizableBucket(t interface{ must(error) }, c *cluster) uint64 {
 
 var errConditionFailed = errors.New("another value is there")
 
-// change writes value through node by. A nonempty is makes it a compare-and-set on that value.
+// change writes value through the given node. If the expected value is not empty, the write is a
+// compare-and-set.
 func (l *paxosCluster) change(by int, is, value string) error {
 	ctx, cancel := context.WithTimeout(context.Background(), time.Second)
 	defer cancel()
@@ -167,8 +168,9 @@ func rolledBackOwnerIsExcluded(l *paxosCluster) {
 	}
 }
 
-// retryOvertakes: the proposal of an add is lost. Another add and a retry of the first take effect
-// through another node, and then the first attempt finds its request id applied.
+// retryOvertakes blocks the Paxos proposal of an increment, while a second increment and a retry of
+// the first commit through another node. When the first attempt resumes, it must find its request
+// ID applied and report the same sum as the retry.
 func retryOvertakes(l *paxosCluster) {
 	l.must(l.change(l.a, "", "0"))
 	id, err := causal.NewRequestID(time.Now().UnixMilli(), newSeededReader(l.plan.rng("ids")))
@@ -178,7 +180,7 @@ func retryOvertakes(l *paxosCluster) {
 			Bucket: linearBucket, Key: itemKey(l.k), Action: &pb.ChangeRequest_Add{Add: n}, RequestId: id, Again: again,
 		})
 	}
-	// The other owners decide without a, which would show them its proposal.
+	// Exclude node a from all votes. Otherwise the other owners would learn its proposal from it.
 	l.dropRequests(matchRequests(l.a, -1, "Vote"), matchRequests(-1, l.a, "Vote"))
 	var first *pb.ChangeResponse
 	done := make(chan error, 1)

@@ -9,7 +9,7 @@ import (
 	"github.com/starling-db/starling/internal/testcluster/memnet"
 )
 
-// hostID identifies a host in the network: a node index, or clients.
+// hostID identifies a host in the simulated network: a node's index, or -1 for the client host.
 type hostID int
 
 // clients is the host that all clients run on.

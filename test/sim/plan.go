@@ -14,8 +14,8 @@ import (
 // same plan for a given version of this package.
 type Plan struct {
 	Seed uint64
-	// Nodes is the number of bootstrap nodes. Spare is the number of additional nodes, indexed
-	// after them, that may join later.
+	// The number of bootstrap nodes, and of spare nodes that may join later. The spares have the
+	// higher indexes.
 	Nodes, Spare int
 	Partitions   int
 	// Zones holds the zone of each node. If it is nil, all nodes share one zone.
@@ -37,7 +37,8 @@ type Plan struct {
 	Repair time.Duration
 	// Length is the duration of the workload.
 	Length time.Duration
-	// Idle is how much of Length the clients pause, so that tombstones are purged.
+	// Idle is the part of the workload's duration for which the clients pause, so that tombstones
+	// are purged.
 	Idle   time.Duration
 	Faults []Fault
 	// Moves lists the topology changes made during the workload.
@@ -46,8 +47,8 @@ type Plan struct {
 	DataTypes bool
 	// Indexes adds a workload on secondary indexes.
 	Indexes bool
-	// Transactions adds a workload of transactions, and crashes their coordinators. Only its buckets
-	// are then restored.
+	// Transactions adds a workload of transactions, and crashes their coordinators. The final
+	// restore check then covers only that workload's buckets.
 	Transactions bool
 }
 
@@ -62,7 +63,7 @@ type Bucket struct {
 	Name   string
 	Policy history.Policy
 	N      int
-	// Memory buckets acknowledge before a write is on disk.
+	// Memory selects memory durability: writes are acknowledged before they are on disk.
 	Memory bool
 	// Items is how many items clients of this bucket contend for.
 	Items int
@@ -75,17 +76,18 @@ type Session struct {
 	R, W   int
 	// Think is the mean pause between two operations.
 	Think time.Duration
-	// Timeout applies to each attempt. Tries is the maximum number of attempts per operation.
+	// Timeout applies to each attempt of an operation.
 	Timeout time.Duration
 	Tries   int
-	// Register makes it the only writer of an item of its own, which readers of the same bucket share.
+	// Register makes the session the only writer of one item, which the bucket's other sessions
+	// read.
 	Register bool
-	// Hot makes it overwrite one item in quick succession, so that the item evicts request ids, and
-	// retry earlier writes.
+	// Hot makes the session overwrite one item so often that old request IDs are evicted from its
+	// causal history. The session also retries earlier writes.
 	Hot bool
-	// Batch makes it send BatchGet, BatchPut and BatchDelete requests to random nodes.
+	// Batch makes the session send BatchGet, BatchPut and BatchDelete requests to random nodes.
 	Batch bool
-	// Token makes it send a session token with every request.
+	// Token makes the session send a session token with every request.
 	Token bool
 	// Library makes the session use the client library instead of calling random nodes directly.
 	Library bool
@@ -160,7 +162,7 @@ func NewPlan(seed uint64) *Plan {
 		p.moves(p.rng("moves"))
 	}
 	p.faults(rng)
-	if len(p.Moves) > 0 { // moves lose disks too, and a rebalance cannot finish with two of three replicas lost
+	if len(p.Moves) > 0 { // limit disk losses: a rebalance cannot finish with two of three replicas lost
 		loses := slices.ContainsFunc(p.Moves, func(m Move) bool { return slices.Contains(lossy, m.Kind) })
 		p.Faults = slices.DeleteFunc(p.Faults,
 			func(f Fault) bool { return f.Kind == DiskWiped || f.Kind == DiskReverted && loses })
@@ -169,7 +171,7 @@ func NewPlan(seed uint64) *Plan {
 		p.addRepeatedPartition(p.rng("parted again"))
 	}
 	p.linear(p.rng("linear"))
-	if seed%detourEvery == detourEvery-4 { // no such seed has another topology change
+	if seed%detourEvery == detourEvery-4 { // these seeds have no other topology changes
 		p.detour(p.rng("detour"))
 	}
 	p.hotKey(p.rng("hot key"))
@@ -180,7 +182,8 @@ func NewPlan(seed uint64) *Plan {
 	return p
 }
 
-// hotKey adds, to one plan in three, a session that overwrites a hot item of the first bucket.
+// hotKey adds a session that repeatedly overwrites one item of the first bucket, with probability
+// 1/3.
 func (p *Plan) hotKey(rng *rand.Rand) {
 	if rng.IntN(3) > 0 {
 		return
@@ -236,7 +239,7 @@ func (p *Plan) buckets(rng *rand.Rand) {
 	if rng.IntN(4) == 0 {
 		p.Buckets = append(p.Buckets, Bucket{Name: "wide", Policy: history.Siblings, N: 5, Items: numItems})
 	}
-	if rng.IntN(6) == 0 { // no synced write then persists earlier unsynced ones
+	if rng.IntN(6) == 0 { // memory-only plan: no other bucket's sync persists its writes
 		p.Buckets = []Bucket{{Name: "memory", Policy: history.Siblings, N: 3, Memory: true, Items: numItems}}
 	}
 }
@@ -319,7 +322,8 @@ const (
 // Fault is one scheduled fault.
 type Fault struct {
 	Kind FaultKind
-	// At is the start time, relative to the start of the workload. For is the duration.
+	// At is the start time, relative to the start of the workload. The fault lasts for the given
+	// duration.
 	At, For time.Duration
 	// Nodes lists the affected nodes. The meaning of their order depends on Kind.
 	Nodes []int

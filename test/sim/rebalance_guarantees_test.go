@@ -23,10 +23,11 @@ type rebalanceScenario struct {
 	*switchableTap
 	o *operator
 	k storage.Key
-	// old, b and c own the item until next replaces old. other is not an owner.
+	// Node indexes: the item's owner that is being replaced, its two remaining owners (b and c),
+	// the member that does not own it, and the spare that becomes its new owner.
 	old, b, c, other, next int
-	// sloppy lets fallbacks count toward write quorums. The second flag allows hinted handoff from
-	// the non-owner, starting with the next message filter that is installed.
+	// sloppy lets fallbacks count toward write quorums. allowHandoff permits hinted handoff from
+	// the non-owner, starting with the next call of dropRequests.
 	sloppy, allowHandoff bool
 }
 
@@ -111,7 +112,8 @@ func epochUpdatesFor(of int) func(message) bool {
 	}
 }
 
-// replace starts replacing old with next, and makes the matching requests fail from then on.
+// replace starts replacing the old owner with the spare node, and makes the matching requests fail
+// from then on.
 func (p *rebalanceScenario) replace(lost ...func(message) bool) {
 	p.Helper()
 	change := &pb.RingChange{Kind: pb.RingChange_KIND_REPLACE, Node: nodeName(p.old), With: nodeName(p.next)}
@@ -136,8 +138,8 @@ func (p *rebalanceScenario) replace(lost ...func(message) bool) {
 	})
 }
 
-// awaitCommit reports whether the rebalance commits within 40 s. That leaves time for the second member to
-// take over if the first has not learned of the rebalance.
+// awaitCommit reports whether the rebalance commits within 40 s. That is long enough for another
+// member to commit it if the member that normally would has not learned of it.
 func (p *rebalanceScenario) awaitCommit() bool {
 	for range 400 {
 		if p.scriptedCluster.c.running(p.c).Epoch().Number >= 2 {
@@ -171,8 +173,8 @@ func (p *rebalanceScenario) writeOnce(ctx context.Context, bucket string, by int
 	return err
 }
 
-// checkReadSees fails the test if a strict read through node by succeeds but lacks value. It tolerates reads
-// that fail.
+// checkReadSees fails the test if a strict read through the given node succeeds but lacks value. It
+// tolerates reads that fail.
 func (p *rebalanceScenario) checkReadSees(bucket string, by int, value string, r int) {
 	p.Helper()
 	for until := time.Now().Add(clientRetryTimeout); time.Now().Before(until); time.Sleep(500 * time.Millisecond) {

@@ -30,12 +30,12 @@ type rebalanceObserver struct {
 	garble     func(message) bool          // selects requests to fail; may be nil
 }
 
-// leaver is the member that topology changes target; it has no other role. The second constant is
+// leaver is the index of the member that topology changes target; it has no other role. joiner is
 // the index of the spare node.
 const leaver, joiner = 3, 4
 
-// newRebalanceObserver starts a cluster that crashes nodes at the given steps. Anti-entropy is disabled unless
-// compared is set, because a rebalance must be correct without it.
+// newRebalanceObserver starts a cluster that crashes nodes at the given steps. Anti-entropy is
+// disabled unless the caller requests it, because a rebalance must be correct without it.
 func newRebalanceObserver(t *testing.T, compared bool, at ...step) *rebalanceObserver {
 	m := &rebalanceObserver{crashInjector: crashInjector{todo: at, count: map[step]int{}}, copies: newReplicaTracker(), docs: map[int]*pb.ClusterDocument{}}
 	m.crashInjector.onCrash = m.reloadFromDisk

@@ -21,9 +21,9 @@ var replicasPerDatacenter = map[int][]map[string]uint32{
 	5: {{"eu": 3, "us": 2}, {"eu": 2, "us": 3}},
 }
 
-// Resizing turns every other topology change, and every lossy one, into a change of a bucket's N
-// between three and five. It removes disk wipes and bit flips. Half of the plans have two
-// datacenters, and most of their resizes set per-datacenter replica counts.
+// Resizing replaces every second topology change, and every one that loses a replica, with a change
+// of a bucket's replication factor to 3, 4 or 5. It removes disk wipes and bit flips. Half of the
+// plans have two datacenters, and most of their resizes set per-datacenter replica counts.
 func (p *Plan) Resizing() {
 	rng := p.rng("resizing")
 	centers := rng.IntN(2) == 0

@@ -101,7 +101,7 @@ func (r *run) failArchive() {
 // awaitArchive ends the faults of the archive, and waits until it covers the whole workload.
 func (r *run) awaitArchive() (_ *pb.DescribeArchiveResponse, ok bool) {
 	r.c.archive.Fail(nil)
-	if len(r.in.remaining()) == 1 { // no other node could upload for it
+	if len(r.in.remaining()) == 1 { // no peer can upload on behalf of a disconnected node
 		r.restoreArchiveLinks()
 	}
 	now := r.workloadEnd.UnixMilli()
@@ -150,7 +150,8 @@ func (r *run) restoreAll() {
 			r.trace.add(clients, "bucket %s is older than the archive, which has no full backup for that time", b.Name)
 			continue
 		}
-		// After an overflow, a restore may be refused only if verify predicted that for this bucket.
+		// If a node's backup spool overflowed, the restore may be rejected, but only if
+		// verification reported this time as not restorable for this bucket.
 		times, overflowed := restorable[b.Name]
 		inOverflow := overflowed && !times.Contains(archive.Span{From: boundary - 1, End: boundary})
 		if inOverflow && err != nil && strings.Contains(err.Error(), overflowMessage) {
@@ -252,8 +253,8 @@ type restoredBucket struct {
 	archived map[causal.Dot]history.WriteID
 }
 
-// restoreBucket restores a bucket and returns its contents. vague is true if the archive could not
-// restore the exact time.
+// restoreBucket restores a bucket and returns its contents. The boolean is true if the archive
+// could not restore the exact time.
 func (r *run) restoreBucket(bucket string, at int64) (out restoredBucket, vague bool, err error) {
 	req := &pb.RestoreBucketRequest{Bucket: bucket, AtMs: at, To: "restored-" + bucket, Apply: true}
 	resp, err := call(r, restoreTimeout,

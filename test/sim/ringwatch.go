@@ -33,7 +33,8 @@ func (w *ringWatcher) run(ctx context.Context) {
 	}
 }
 
-// observe adds an observation to the log, unless a node is down that may come back with its data.
+// observe adds an observation to the log. It adds none while a node is down but may restart with
+// its data, because that node's epoch and hints are unknown.
 func (w *ringWatcher) observe() {
 	o := ringlog.Observation{Start: time.Since(w.start)}
 	epochs, marks := map[ring.NodeID]uint64{}, map[ring.NodeID][]storage.CompletedTransfer{}

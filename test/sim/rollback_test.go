@@ -88,8 +88,8 @@ func TestRecentRollbackIsDetected(t *testing.T) {
 	})
 }
 
-// restartAndCheck restarts the nodes, the witness last. A rollback must be detected only after the witness
-// returns, and if and only if old is set.
+// restartAndCheck restarts the nodes, the witness last. No rollback may be detected before the
+// witness returns. The argument states whether one must be detected afterward.
 func (r *rollbackCluster) restartAndCheck(old bool) {
 	r.Helper()
 	r.must(r.c.start(absent))
@@ -136,7 +136,7 @@ func (r *rollbackCluster) writeBy(d time.Duration, by ...int) {
 	}
 }
 
-// writeOne writes a new sibling of the next item at W=2, through node by.
+// writeOne writes a new sibling of the next item at W=2, through the given node.
 func (r *rollbackCluster) writeOne(by int) {
 	r.turn++
 	i, value := r.turn%len(r.keys), fmt.Sprint("value ", r.turn)

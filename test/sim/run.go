@@ -38,7 +38,7 @@ const (
 	// healTimeout limits how long after the last fault all nodes may take to see each other as
 	// ready.
 	healTimeout = 60 * time.Second
-	// HandoffTimeout limits how long hinted handoff may take after that.
+	// HandoffTimeout limits how long hinted handoff may take once all nodes are ready.
 	HandoffTimeout = 60 * time.Second
 	// quiescePeriod is the wait for late replies and repairs before disks are inspected.
 	quiescePeriod = 10 * time.Second
@@ -71,7 +71,7 @@ type run struct {
 	result   *Result
 	// dataTypes is nil unless Plan.DataTypes is set.
 	dataTypes *datatypes.Workload
-	indexes   *indexWorkload // nil unless Plan.Indexes is set
+	indexes   *indexWorkload // nil unless the plan has an index workload
 	// transactions is nil unless Plan.Transactions is set.
 	transactions *transactions.Workload
 

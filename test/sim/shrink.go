@@ -13,7 +13,7 @@ type Repeat struct {
 
 func (r Repeat) String() string { return fmt.Sprintf("%d of %d runs", r.Failed, r.Runs) }
 
-// Repeatedly runs a plan several times.
+// Repeatedly runs a plan the given number of times and counts the runs with violations.
 func Repeatedly(p *Plan, times int, run func(*Plan) *Result) (r Repeat) {
 	for range times {
 		r.Runs++
@@ -24,9 +24,10 @@ func Repeatedly(p *Plan, times int, run func(*Plan) *Result) (r Repeat) {
 	return r
 }
 
-// Shrink looks for fewer faults with which a plan still fails: it leaves out halves, then quarters and so on (delta
-// debugging, Zeller and Hildebrandt 2002). Each schedule gets a few tries, as a plan need not fail each time, and there
-// are at most budget runs in all. It returns the smallest plan that failed.
+// Shrink minimizes the faults of a failing plan by removing halves, then quarters and so on (delta
+// debugging, Zeller and Hildebrandt 2002). Failures are not deterministic, so each candidate runs
+// up to tries times. budget limits the total number of runs. Shrink returns the smallest plan that
+// failed.
 func Shrink(p *Plan, tries, budget int, run func(*Plan) *Result) *Plan {
 	fails := func(faults []Fault) bool {
 		shorter := *p

@@ -50,8 +50,8 @@ func TestSeeds(t *testing.T) {
 	}
 }
 
-// runSeeds simulates the first n seeds whose plans satisfy fits, after applying change to each
-// plan. It returns the combined statistics.
+// runSeeds simulates the first n seeds whose plans satisfy the predicate, after applying change to
+// each plan. It returns the combined statistics.
 func runSeeds(t *testing.T, n int, fits func(*Plan) bool, change func(*Plan)) (all Stats) {
 	var mu sync.Mutex
 	t.Run("seed", func(t *testing.T) {

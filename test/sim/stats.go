@@ -9,7 +9,7 @@ import (
 	"github.com/starling-db/starling/test/history"
 )
 
-// outcomes and kinds list the categories that Stats.String prints.
+// The operation outcomes and fault kinds that Stats.String prints.
 var (
 	outcomes = []history.Outcome{history.Done, history.Refused, history.Unknown}
 	kinds    = slices.Compact(slices.Sorted(slices.Values(slices.Concat(corruptionFaults, []FaultKind{
@@ -20,21 +20,21 @@ var (
 // Stats holds counters for one or more runs.
 type Stats struct {
 	Runs, Ops int
-	// Faulted counts the operations during which a fault was in force.
+	// Faulted counts the operations that overlapped a fault.
 	Faulted  int
 	Outcomes map[history.Outcome]int
-	// Faults counts faults by kind. Missed counts faults that had no target.
+	// The number of faults of each kind, and the number that had no target.
 	Faults map[FaultKind]int
 	Missed int
-	// Crashes counts losses of unsynced data, Stopped the subset in which the node stopped on its
-	// own, and DisksLost losses of synced data.
+	// The number of crashes (losses of unsynced data), the subset of them in which the node stopped
+	// on its own, and the number of losses of synced data.
 	Crashes, Stopped, DisksLost int
-	// Moves counts the topology changes started, and Departed the nodes that left and stopped.
+	// The number of topology changes started, and of nodes that left the cluster and stopped.
 	Moves, Departed int
 	// HandedOff counts the runs in which hinted handoff alone had to make replicas converge.
 	HandedOff int
-	// Restored counts the runs with a checked point-in-time restore. Inexact counts the runs in
-	// which the archive could not restore the exact time.
+	// The number of runs with a checked point-in-time restore, and of runs in which the archive
+	// could not restore the exact time.
 	Restored, Inexact int
 	// Compared counts client-coordinated reads.
 	Compared int

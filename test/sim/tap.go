@@ -16,8 +16,9 @@ import (
 // message is a peer request or reply that is about to be sent.
 type message struct {
 	from, to hostID
-	// kind is the request type, such as Attest or CompareRoots. An Attest that only checks the
-	// process is Confirm, and a Decide is PREPARE or ACCEPT.
+	// kind is the request type, such as CompareRoots. There are two special cases: an Attest that
+	// only asks for the receiver's process ID is "Confirm", and a Decide is named after its Paxos
+	// phase, "PREPARE" or "ACCEPT".
 	kind    string
 	isReply bool
 	request *pb.PeerRequest // nil in a reply
@@ -120,7 +121,8 @@ type decodedFrame struct {
 	messages []message
 }
 
-// filter implements memnet.Filter. The replacement has the same length as b.
+// filter implements memnet.Filter. It passes each message in b to the tap, and returns the bytes to
+// send, which have the same length as b. It returns false to reset the connection.
 func (t *tapDecoder) filter(b []byte) (instead []byte, intact bool) {
 	for _, s := range t.frames(b) {
 		whole := true

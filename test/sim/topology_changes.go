@@ -9,7 +9,7 @@ import (
 // MoveKind is a kind of topology change.
 type MoveKind string
 
-// The kinds of moves.
+// The kinds of topology changes.
 const (
 	Join              MoveKind = "join"       // a spare node becomes a member
 	Leave             MoveKind = "leave"      // a member hands off its data and stops
@@ -17,7 +17,7 @@ const (
 	Reweigh           MoveKind = "reweigh"    // a member's weight changes
 	Split             MoveKind = "cut"        // partitions are doubled
 	ConcurrentChanges MoveKind = "rivals"     // two operators apply different changes at once
-	Resize            MoveKind = "resize"     // a bucket's N changes; see Resizing
+	Resize            MoveKind = "resize"     // a bucket's replication factor changes
 	RemoveOffline     MoveKind = "removeAway" // a member is removed while down, then restarts and must depart
 	// Changes in which a member loses its disk.
 	RemoveDead           MoveKind = "removeDead"  // the member is removed
@@ -61,9 +61,9 @@ func (m Move) String() string {
 }
 
 var (
-	// lossless changes never lose a replica that counted toward a quorum.
+	// lossless lists the topology changes that never lose a replica that counted toward a quorum.
 	lossless = []MoveKind{Join, Join, Leave, Leave, Replace, Reweigh, Split, ConcurrentChanges}
-	// lossy changes involve the permanent loss of a replica.
+	// lossy lists the topology changes that permanently lose a replica.
 	lossy = []MoveKind{RemoveOffline, RemoveDead, ReplaceDead, ReplaceDeadWithSpare, LeaveAndDie}
 )
 

@@ -16,7 +16,7 @@ type trace struct {
 	lines []string
 }
 
-// Live, if it is not nil, gets each line of every trace as it is written.
+// Live, if not nil, receives each trace line as soon as it is recorded.
 var Live io.Writer
 
 func newTrace() *trace { return &trace{start: time.Now()} }

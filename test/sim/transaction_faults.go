@@ -34,8 +34,8 @@ type stepFaults struct {
 
 	mu  sync.Mutex
 	rng *rand.Rand
-	// The next crash follows the step with the index next, once crashAt has passed. No fault is
-	// injected after end.
+	// Once crashAt has passed, the first coordinator to finish the step with this index in
+	// transactions.Steps crashes. No fault is injected after end.
 	next         int
 	crashAt, end time.Time
 	crashes      map[transaction.ProtocolStep]int
@@ -85,7 +85,7 @@ func (f *stepFaults) choose(node int, s transaction.ProtocolStep) (crashed chan 
 	case p < 2:
 		stall = 3500 * time.Millisecond // another node may abort the attempt meanwhile
 	case p < 400 && s == transaction.StepCommitted:
-		stall = 300 * time.Millisecond // readers apply some of the locks meanwhile
+		stall = 300 * time.Millisecond // readers resolve some of the locks meanwhile
 	case p < 150:
 		stall = time.Duration(f.rng.IntN(150)) * time.Millisecond
 	}

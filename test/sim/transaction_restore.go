@@ -12,7 +12,8 @@ import (
 	"github.com/starling-db/starling/test/transactions"
 )
 
-// restoreTransactions restores both buckets to one random exact second, and checks the balances.
+// restoreTransactions restores both transaction buckets to the same random second, among those that
+// can be restored exactly. The restored balances must add up to zero.
 func (r *run) restoreTransactions() {
 	if _, ok := r.awaitArchive(); !ok {
 		return
@@ -53,8 +54,8 @@ func (r *run) restoreTransactions() {
 	}
 }
 
-// restoreCandidates returns the seconds at which clients were active, in random order. In most runs,
-// they are then sorted by cutKind, because few seconds fall within a transaction.
+// restoreCandidates returns the seconds at which clients were active, in random order. In most
+// runs, seconds with a transaction in progress come first, because they are rare.
 func (r *run) restoreCandidates(locks lockHistory) []time.Time {
 	rng := r.plan.rng("restore")
 	prefersLocks := rng.IntN(4) > 0
@@ -111,7 +112,8 @@ type lockHistory map[string][]archivedState
 type archivedState struct {
 	changed causal.HLC
 	ballot  causal.Ballot
-	// written is the request ID of the version. pending is the attempt with a pending write, if any.
+	// The request IDs of the stored version and, if the item is locked, of the transaction attempt
+	// with a pending write to it.
 	written, pending causal.RequestID
 }
 
@@ -132,7 +134,7 @@ func (r *run) readLockHistory() lockHistory {
 	return h
 }
 
-// cutKind classifies the state of the archive at one time.
+// cutKind classifies a restore time by how far the transactions in progress had got.
 type cutKind int
 
 const (

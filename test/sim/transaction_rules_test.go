@@ -21,7 +21,8 @@ import (
 	"github.com/starling-db/starling/test/memcluster"
 )
 
-// TestTransactionRules forces, for each rule of the commit protocol, an interleaving that needs it.
+// TestTransactionRules has one script for each rule of the transaction commit protocol. Each script
+// forces an interleaving that would give a wrong result without its rule.
 func TestTransactionRules(t *testing.T) {
 	long.Test(t)
 	for name, run := range transactionScripts {
@@ -185,7 +186,8 @@ var transactionScripts = map[string]func(s *txnScript){
 		}
 	},
 	"snapshot-of-recurring-values": func(s *txnScript) {
-		// The payee has the money only while it is being read, so that each pass counts it twice.
+		// Move money to the payee only while the payee is being read. Consecutive read passes of
+		// the snapshot then see equal values, although they count that money twice.
 		s.must(nil, s.pay(0))
 		gets := make([]coordinator.GetRequest, 2)
 		for i, item := range []client.ItemRef{payer, payee} {
@@ -199,7 +201,8 @@ var transactionScripts = map[string]func(s *txnScript){
 	},
 }
 
-// shuttle is a transaction.Reader that moves money to the payee and back around its first reads.
+// shuttle is a transaction.Reader that, for the first few reads of the payee, transfers money to
+// the payee just before the read and back just after it.
 type shuttle struct {
 	s     *txnScript
 	turn  chan struct{}
@@ -228,7 +231,8 @@ type txnScript struct {
 	hooks    sync.Map // maps the results of txnStepName to stepHooks
 }
 
-// stepHook replaces a step. It may call send at any time, or never.
+// stepHook intercepts a transaction step. Calling send performs the step; the hook may do so at any
+// time, or never.
 type stepHook func(send func() error) error
 
 func txnStepName(item causal.ItemKey, c coordinator.Change) string {

@@ -15,14 +15,16 @@ type TransactionStats struct {
 	transactions.Stats
 	// Crashes counts the coordinator crashes after each step.
 	Crashes map[transaction.ProtocolStep]int
-	// Unchecked counts the runs in which a majority of replicas may have lost data.
+	// Unchecked counts the runs that were not checked, because a majority of replicas may have lost
+	// data.
 	Unchecked int
-	// Recovered counts the runs whose clients left locks or unfinished records behind.
+	// Recovered counts the runs that ended with locks or unfinished transaction records, which
+	// background recovery had to resolve.
 	Recovered int
 	// Purged counts the runs that purged an item while the clients paused.
 	Purged int
-	// Restored counts the checked restores that had accounts, and RestoredLocks those that met a
-	// pending write. Partial counts the restores that reported a partial transaction.
+	// The number of checked restores that contained accounts, the subset of them that had to
+	// resolve a pending write, and the number of restores that reported a partial transaction.
 	Restored, RestoredLocks, Partial int
 	// RestoredHalfApplied counts the restores that had to complete a partly applied transaction.
 	RestoredHalfApplied int
@@ -82,7 +84,8 @@ func (r *run) runTransactions(ctx context.Context) {
 	stats.Stats, stats.Crashes = r.transactions.Stats(), faults.crashes
 }
 
-// inspectTransactions combines the inspections of all members. It continues after an error.
+// inspectTransactions collects the items, locks and unfinished transaction records from the stores
+// of all members. It continues after an error.
 func (r *run) inspectTransactions() (all transactions.Inspection, failure error) {
 	for _, i := range r.in.remaining() {
 		n := r.c.running(i)
@@ -139,7 +142,8 @@ func (r *run) awaitTransactionRecovery() {
 			r.violate("transactions are unfinished %v after the faults: %q (error: %v)", time.Since(start), left, err)
 			return
 		}
-		// Only anti-entropy updates an owner that missed a step; see mustConverge.
+		// This plan disables background anti-entropy, so run it explicitly. Nothing else updates an
+		// owner that missed a transaction step; see mustConverge.
 		if r.plan.Repair == 0 && time.Since(repaired) > 30*time.Second {
 			err := r.transactions.Repair(context.Background(), in) // fails for nodes that are not members
 			r.trace.add(clients, "ran anti-entropy (error: %v)", err)

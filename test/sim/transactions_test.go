@@ -21,7 +21,7 @@ func useTransactions(p *Plan) {
 	}
 	for i, f := range p.Faults {
 		if f.Kind == ClockJump && f.Amount > maxIsolatedClockJump {
-			p.Faults[i].Amount = -f.Amount // as in every plan with crashes
+			p.Faults[i].Amount = -f.Amount // a crash can isolate the node, so jump backward
 		}
 	}
 	blocksPurge := func(f Fault) bool { return f.Kind == DiskWiped || f.Kind == DiskReverted || f.For > idleFrom }
@@ -73,7 +73,8 @@ func TestTransactionsSample(t *testing.T) {
 	}
 }
 
-// losesAtMostOneDisk reports whether a plan's transactions can be checked, whatever the timing.
+// losesAtMostOneDisk reports whether a plan destroys or rolls back at most one disk. The
+// transactions of such a plan can always be checked.
 func losesAtMostOneDisk(p *Plan) bool {
 	lost := 0
 	for _, f := range p.Faults {

@@ -37,8 +37,8 @@ type scriptedCluster struct {
 }
 
 // newScriptedCluster starts four nodes, so each partition has three owners and one other eligible
-// coordinator. It also creates the given number of spare nodes, without starting them. see is
-// called for every peer message, and before is called before any node starts.
+// coordinator. It also creates the given number of spare nodes, without starting them. The tap
+// receives every peer message, and the callback can configure the cluster before any node starts.
 func newScriptedCluster(t *testing.T, spare int, see tap, before func(*cluster)) *scriptedCluster {
 	return newScriptedClusterOfSize(t, 4, spare, see, before)
 }
@@ -152,7 +152,7 @@ func (r *scriptedCluster) putOnOneOwner(at int, k storage.Key) {
 func (r *scriptedCluster) storeOrphanWrite(k storage.Key, write causal.Write, at ...int) bool {
 	before := r.state(at[0], k).WithoutWatermarks()
 	h := max(r.store(at[0]).WatermarkStore().ClosedTimestamp(), before.MaxHLC()) + 1
-	write.RequestID[0] = 1 // no other write of the item has it
+	write.RequestID[0] = 1 // unique among the item's writes
 	state, _ := causal.Mint(causal.Siblings, before, causal.Actor(h), h, write)
 	ctx, cancel := context.WithTimeout(context.Background(), time.Second)
 	defer cancel()
@@ -165,7 +165,7 @@ func (r *scriptedCluster) storeOrphanWrite(k storage.Key, write causal.Write, at
 	return took
 }
 
-// state reads an owner's copy.
+// state reads an item directly from a node's store.
 func (r *scriptedCluster) state(at int, k storage.Key) causal.State {
 	state, err := r.store(at).Get(context.Background(), k)
 	r.must(err)

@@ -71,9 +71,9 @@ func (r *scriptedCluster) checkDuringRounds(n int) {
 	}
 }
 
-// lateWrite delivers a write from a dead coordinator to one owner while a round's Attest requests
-// are in flight on slow links. The owner has not closed that timestamp yet and accepts the write,
-// so the anti-entropy exchange that follows must replicate it to the others.
+// lateWrite delivers a write from a dead coordinator to one owner while a watermark round's
+// requests to close a timestamp (Attest) are in flight on slow links. The owner has not closed it
+// yet and accepts the write, so the round's anti-entropy must replicate the write to the others.
 func lateWrite(r *scriptedCluster, w *switchableTap) {
 	k := r.keys[0]
 	owners := r.owners(k)
@@ -115,9 +115,10 @@ func (r *scriptedCluster) cut(a, b hostID, cut bool) {
 	r.c.set(link{b, a}, memnet.LinkState{Cut: cut})
 }
 
-// leaderLosesItem drops the round leader's final RaiseFloors requests, and then silently removes an
-// item from the leader. The other owners' low watermarks must still cover everything that the
-// leader may have purged, so that the item is repaired instead of being treated as purged.
+// leaderLosesItem drops the requests with which a round's leader raises the other owners' low
+// watermarks (RaiseFloors), and then silently removes an item from the leader. Those watermarks
+// must still cover everything that the leader may have purged, so that the item is repaired instead
+// of being treated as purged.
 func leaderLosesItem(r *scriptedCluster, w *switchableTap) {
 	k := r.keys[0]
 	owners := r.owners(k)

@@ -19,7 +19,8 @@ import (
 	"github.com/starling-db/starling/test/lines"
 )
 
-// log collects the history of a run. Its size is bounded by the plan: sessions work one operation at a time.
+// log collects the history of a run. The plan bounds its size, because each session issues one
+// operation at a time.
 type log struct {
 	*history.Recorder
 	start time.Time
@@ -73,7 +74,7 @@ type session struct {
 	Session
 	index  int
 	bucket Bucket
-	// turnover and spread are copied from the plan.
+	// The plan's key rotation interval and number of contended partition keys.
 	turnover time.Duration
 	spread   int
 	c        *cluster
@@ -93,7 +94,7 @@ type session struct {
 	libraryToken *client.Session
 }
 
-// oldWrite is a write that may be sent again as it was.
+// oldWrite is an earlier write, saved so that the session can resend it unchanged.
 type oldWrite struct {
 	op      history.Op
 	id      causal.RequestID
@@ -101,7 +102,7 @@ type oldWrite struct {
 	change  *pb.ChangeRequest // nil for a plain put or delete
 }
 
-// maxOldWrites limits the writes that a session keeps for repeating.
+// maxOldWrites limits the writes that a session saves for resending.
 const maxOldWrites = 20
 
 func (s *session) run(ctx context.Context) {
@@ -169,8 +170,8 @@ func (s *session) register() {
 	s.put(key, from)
 }
 
-// hot overwrites the session's hot item. Now and then it retries an earlier write, whose request id
-// the item may have evicted.
+// hot overwrites the session's hot item. Occasionally it instead retries an earlier write, whose
+// request ID may have been evicted from the item's causal history.
 func (s *session) hot() {
 	if s.rng.IntN(50) == 0 {
 		s.repeat()
@@ -260,7 +261,7 @@ func (s *session) delete(key history.Key, from causalContext) {
 	s.write(op, from)
 }
 
-// write issues a new write and keeps it for repeating.
+// write issues a new write and saves it for a later resend.
 func (s *session) write(op *history.Op, from causalContext) {
 	id := s.prepareWrite(op, from)
 	s.send(op, id, from.token)

@@ -18,7 +18,8 @@ const (
 	resendPause = 100 * time.Millisecond
 )
 
-// writeTimeouts includes one that outlasts the deadline of a transaction's attempt.
+// writeTimeouts lists the timeouts from which each write picks one at random. The last exceeds the
+// server's deadline for a transaction attempt.
 var writeTimeouts = []time.Duration{300 * time.Millisecond, time.Second, time.Second, 5 * time.Second}
 
 func (w *worker) anyClient() *client.Client {
@@ -82,9 +83,9 @@ func (w *worker) write(ctx context.Context, op *operation) error {
 	return err
 }
 
-// abandons decides whether to leave an unknown outcome to the cluster's recovery. Only a write that
-// requires a specific value qualifies. Any other could take effect at every later point, so each
-// one would double the checker's work.
+// abandons randomly decides whether to stop resending a write with an unknown outcome, so that the
+// cluster's recovery must resolve it. Only a write that is conditional on a specific value
+// qualifies. Any other could take effect at any later time, which would double the checker's work.
 func (w *worker) abandons(op *operation) bool {
 	return w.rng.IntN(3) > 0 && slices.ContainsFunc(op.actions, func(a action) bool {
 		return a.condition == ifEqual && a.operand != "" && a.operand != "0"

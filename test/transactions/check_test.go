@@ -29,14 +29,15 @@ func snapshot(first, second string) *operation {
 	return op
 }
 
-// setIfAbsent returns a transaction that overlaps all others, and writes one item if another is absent.
+// setIfAbsent returns a transaction that writes one item if another is absent. It is concurrent
+// with all other operations of the history.
 func setIfAbsent(written, checked int) *operation {
 	return &operation{end: 1000, outcome: committed, actions: []action{
 		{item: written, effect: set, value: "v"}, {item: checked, condition: ifEqual},
 	}}
 }
 
-// serial makes the operations without an end follow each other.
+// serial assigns consecutive, non-overlapping times to the operations that have no end time yet.
 func serial(ops ...*operation) []*operation {
 	for i, op := range ops {
 		if op.end == 0 {
@@ -92,7 +93,8 @@ func TestSearchLimitIsAViolation(t *testing.T) {
 	}
 }
 
-// Abandoned conditional writes must not make the search exponential, even if it is exhaustive.
+// Many conditional writes with unknown outcomes must not make the search for a serial order
+// exponential, even for an invalid history, where the search is exhaustive.
 func TestManyUnknownOutcomes(t *testing.T) {
 	var ops []*operation
 	for i := range 200 {

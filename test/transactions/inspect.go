@@ -16,20 +16,20 @@ import (
 	"github.com/starling-db/starling/storage"
 )
 
-// Steps lists the steps of the protocol, after each of which tests kill a coordinator.
+// Steps lists the steps of the commit protocol after which tests kill a coordinator.
 var Steps = []transaction.ProtocolStep{
 	transaction.StepBegun, transaction.StepItemLocked, transaction.StepLocked, transaction.StepCommitted,
 	transaction.StepAborted, transaction.StepItemUnlocked, transaction.StepUnlocked, transaction.StepDone,
 }
 
 // RecoveryTimeout is how long a healthy cluster may take to finish all abandoned transactions. It
-// allows for two sweeps of the records.
+// allows for two background scans of the transaction records.
 const RecoveryTimeout = 130 * time.Second
 
 // metadataRecord is the name under which a node stores the cluster metadata.
 const metadataRecord = "cluster/document"
 
-// Inspection describes the replicas on one node.
+// Inspection lists the workload's items, locks and unfinished transactions in one node's store.
 type Inspection struct {
 	// BucketIDs identifies the workload's buckets and the hidden bucket of transaction records.
 	BucketIDs []uint64

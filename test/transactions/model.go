@@ -7,8 +7,8 @@ import (
 	"strings"
 )
 
-// A group has accounts, followed by flags. Balances may be negative, and always add up to zero.
-// Every value that is written to a flag is unique.
+// The first numAccounts items of a group are bank accounts, whose balances may be negative and
+// always add up to zero. The remaining items, called flags, get a unique value with every write.
 const (
 	numAccounts = 4
 	numFlags    = 2
@@ -70,21 +70,23 @@ func (a action) holds(v values) bool {
 type outcome string
 
 const (
-	observed   outcome = "read"       // the actions are ifEqual conditions with the values that were read
+	observed   outcome = "read"       // a read; each result is recorded as an ifEqual condition
 	committed  outcome = "committed"  // this operation took effect
 	repeated   outcome = "repeated"   // the token or request ID had already committed
 	rejected   outcome = "rejected"   // the condition of failedAction was false
 	mismatched outcome = "mismatched" // the token had committed with another fingerprint
-	failed     outcome = "failed"     // an error that promises no effect
+	failed     outcome = "failed"     // an error that guarantees that nothing was written
 	unknown    outcome = "unknown"
 )
 
 // operation is a transaction, snapshot or single-item call, with all its retries.
 type operation struct {
-	// start and end are ticks of a logical clock, because simulated time has ties.
+	// start and end are ticks of a logical clock, because distinct events can have the same
+	// simulated time.
 	start, end int64
 	actions    []action
-	// token is 0 for none. Otherwise, fingerprint is not 0.
+	// token numbers the idempotency token, and fingerprint identifies the request that uses it.
+	// Both are nonzero if the operation has a token.
 	token       int
 	fingerprint byte
 	// resent reports that the request may have been sent more than once.
@@ -109,9 +111,10 @@ func (op *operation) String() string {
 // store is the sequential specification of a group. It is comparable, as Porcupine requires.
 type store struct {
 	values values
-	// tokens holds the fingerprint with which each token has committed, or 0.
+	// tokens is indexed by idempotency token. Each byte is the fingerprint of the request that
+	// committed with that token, or 0.
 	tokens string
-	// ended is set after the last answered operation.
+	// ended is set at the end of the history. Only operations with an unknown outcome may follow.
 	ended bool
 }
 

@@ -50,7 +50,8 @@ func (w *worker) step(ctx context.Context) {
 	}
 }
 
-// transfer moves money without reading, unless the source is overdrawn too far.
+// transfer returns a transaction that moves money between two accounts without reading them first.
+// It is conditional on the source's overdraft limit.
 func (w *worker) transfer() *operation {
 	accounts, amount := w.rng.Perm(numAccounts), 1+w.rng.Int64N(maxAmount)
 	return &operation{actions: []action{
@@ -83,8 +84,8 @@ func (w *worker) readAndTransfer() *operation {
 	}}
 }
 
-// writeSkew toggles one flag if both are unchanged. Snapshot isolation would let two such
-// transactions commit on different flags.
+// writeSkew reads both flags, and returns a transaction that toggles one of them if neither has
+// changed. Snapshot isolation would let two such transactions commit on different flags.
 func (w *worker) writeSkew() *operation {
 	flags := w.rng.Perm(numFlags)
 	written, checked := numAccounts+flags[0], numAccounts+flags[1]

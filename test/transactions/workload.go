@@ -48,7 +48,7 @@ type Options struct {
 	Dial  func(ctx context.Context, addr string) (net.Conn, error)
 	Seed  uint64
 	Think time.Duration // mean pause between two operations of a worker
-	// Turnover is the duration of a visit to one group.
+	// Turnover is how long the workers use one group of items before they move to the next.
 	Turnover time.Duration
 	// Trace, if not nil, receives a description of each finished operation.
 	Trace func(string)
@@ -58,7 +58,8 @@ type Options struct {
 type Workload struct {
 	opts    Options
 	started time.Time
-	// routed retries calls and coordinates reads. Each pinned client sends a call once, to one node.
+	// routed is a regular client, which retries calls and coordinates reads. Each pinned client
+	// sends a call once, to one node.
 	routed  *client.Client
 	pinned  []*client.Client
 	conns   []*grpc.ClientConn

@@ -47,7 +47,8 @@ func (s *session) query(ctx context.Context) {
 	}
 }
 
-// batchDeleter is the part of the client that the oldest supported release lacks.
+// batchDeleter is used to detect BatchDelete at run time, because this package must also compile
+// with the oldest supported client, which lacks that method.
 type batchDeleter interface {
 	BatchDelete(context.Context, string, []client.Key, ...client.CallOption) []client.PutOutcome
 }

@@ -14,9 +14,10 @@ import (
 	"github.com/starling-db/starling/test/workload"
 )
 
-// TestFinalsAfterPurging checks one history before and after tombstone GC. If a value had a
-// tombstone as a sibling, nothing covers the deleted writes after GC. That is not data loss, but a
-// missing value still is.
+// TestFinalsAfterPurging checks that the checkers accept the same history before and after
+// tombstone GC. After GC, the final read no longer shows the tombstone that superseded the deleted
+// write. The checkers must not report that as data loss, but must still report a missing live
+// value.
 func TestFinalsAfterPurging(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := memcluster.StartWith(t, func(cfg *config.Config) { cfg.RepairInterval = 10 * time.Second }, "a", "b", "c")
@@ -24,7 +25,7 @@ func TestFinalsAfterPurging(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		defer func() { _ = cl.Close() }() // it always succeeds
+		defer func() { _ = cl.Close() }() // never fails
 		run := valueBesideTombstone(t, cl)
 		judge := func(when string, want ...string) {
 			t.Helper()

@@ -41,7 +41,8 @@ type Profile struct {
 	Tokens TokenSource
 }
 
-// TokenSource starts sessions with session guarantees, which the oldest supported client lacks.
+// TokenSource creates session tokens. It is an interface because this package must also compile
+// with the oldest supported client, which has no session tokens.
 type TokenSource interface {
 	// NewToken returns the option that makes a call part of a new session.
 	NewToken(*client.Client) client.CallOption
@@ -69,20 +70,21 @@ type Options struct {
 	// Think is the mean pause between two actions of a session.
 	Think time.Duration
 	Seed  uint64
-	// Timeout bounds one call, which may try several nodes. Tries bounds the calls per operation,
-	// which are also limited by retryTimeout.
+	// Timeout bounds one call, which may try several nodes. An operation retries failed calls until
+	// it reaches the attempt limit or retryTimeout.
 	Timeout time.Duration
 	Tries   int
 	// Client holds the options for opening each client.
 	Client []client.Option
-	// Failed is called after each failed call, and Ended after each operation. Both are optional
-	// and must be safe for concurrent use.
+	// Optional callbacks that run after each failed call and after each operation. They must be
+	// safe for concurrent use.
 	Failed func(*history.Op, error)
 	Ended  func(*history.Op)
 }
 
 const (
-	// groupItems share a partition key, so that a query reads them together.
+	// groupItems is the number of items in a group. They share a partition key, so that one query
+	// reads them all.
 	groupItems = 4
 	// numGroups is the number of partition keys in use per bucket at a time.
 	numGroups = 12

@@ -91,8 +91,8 @@ func (s *session) run(ctx context.Context) {
 	}
 }
 
-// renewToken starts a new session from time to time. A session that has filled its token uses
-// quorums, so it would no longer test the lower consistency levels.
+// renewToken replaces the session token after a random number of actions. Once a token is full, its
+// requests use quorums, so the session would no longer test the lower consistency levels.
 func (s *session) renewToken() {
 	const maxActions, numberStep = 400, 10_000
 	if s.actionsLeft--; s.actionsLeft < 0 {

@@ -59,7 +59,8 @@ func generate(t *testing.T, r release.Release, golden string) {
 	r.Write(t, "../../..", "data/testdata/writer", "TestWrite", golden)
 }
 
-// TestData opens the directories of each release: first the stores alone, then a cluster on them.
+// TestData checks that the current version can read the data directories of each release. It opens
+// the stores directly, and then starts a cluster on them.
 func TestData(t *testing.T) {
 	release.Each(t, func(t *testing.T, r release.Release) {
 		if *rewrite {
@@ -119,7 +120,7 @@ func openData(t *testing.T, r release.Release, golden string) {
 	}
 }
 
-// checkFormat verifies that the data covers the given directory format.
+// checkFormat checks that the first node's data directory has the given format version.
 func checkFormat(t *testing.T, dir string, format uint64) {
 	t.Helper()
 	s, err := storage.Open(storage.Options{Dir: filepath.Join(dir, nodeName(0))})

@@ -1,8 +1,9 @@
-// Command linearload is the counterpart of the command load for linearizable buckets and leases. The
-// tests of test/compat build it, and package lines, with the client library of each release that has them.
+// Command linearload runs a workload on a linearizable bucket and a lease during an upgrade. The
+// tests in test/compat build it with the client library of each release that supports those
+// features.
 //
-// It prints "done" for every operation whose outcome is known, and any other line for a failure. When
-// stdin ends it stops and writes its history.
+// It prints "done" for every operation whose outcome is known; any other line reports a failure.
+// When stdin is closed, it stops and writes its history.
 package main
 
 import (

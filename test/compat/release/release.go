@@ -19,7 +19,8 @@ type Release struct {
 	// Name is the abbreviated commit. It names subtests and directories in testdata.
 	Name   string
 	Commit string
-	// Linear is set if the release has linearizable buckets and leases, and Archive if it has backups.
+	// Whether the release supports linearizable buckets and leases, and whether it supports
+	// backups.
 	Linear, Archive bool
 }
 
@@ -56,8 +57,8 @@ func (r Release) RequireCommit(t testing.TB, root string) {
 	}
 }
 
-// Export writes the sources of the release into dir, which must not exist yet. The directories
-// listed in present are replaced with their current versions from root.
+// Export writes the sources of the release into dir, which must not exist yet. The remaining
+// arguments name directories to replace with their current versions from root.
 func (r Release) Export(root, dir string, present ...string) error {
 	archive, err := git(root, "archive", "--format=tar", r.Commit)
 	if err != nil {

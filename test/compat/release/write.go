@@ -6,9 +6,10 @@ import (
 	"testing"
 )
 
-// Write generates golden data with the release: it copies this tree's test/compat into the sources of
-// the release, and runs a test of the package test/compat/name there. The test gets the absolute path
-// of to as its flag -write. The build tag release_NAME excludes files that the release cannot compile.
+// Write generates golden data by running the given test of the package test/compat/<name> against
+// the release. It first copies the current test/compat into the release's sources. The test
+// receives the absolute output path in its -write flag. The build tag release_NAME excludes files
+// that the release cannot compile.
 func (r Release) Write(t testing.TB, root, name, test, to string) {
 	t.Helper()
 	r.RequireCommit(t, root)

@@ -19,10 +19,11 @@ var (
 
 const root = "../../.."
 
-// public are the packages whose whole API is stable.
+// public lists the packages whose entire exported API must stay compatible.
 var public = []string{"client", "client/clienttest", "client/otelstarling", "client/typed", "lease"}
 
-// exposed lists, by package, the types that programs reach through the public packages.
+// exposed lists, by package, the other types that must stay compatible because they appear in the
+// API of the public packages.
 var exposed = map[string][]string{
 	"causal": {"Actor", "Dot", "HLC", "RequestID"},
 	"ring": {

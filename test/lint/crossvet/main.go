@@ -32,8 +32,9 @@ type target struct {
 	tests             bool
 }
 
-// targets complement go vet ./... on Linux. The tests run only on 64-bit Unix. linux/386 represents
-// all platforms on which int has 32 bits.
+// targets lists the modules and platforms that go vet ./... on Linux does not cover. Test files are
+// included only for 64-bit Unix, where the tests run. linux/386 represents all platforms with a
+// 32-bit int.
 var targets = []target{
 	{".", "darwin", "arm64", true},
 	{".", "windows", "amd64", false},
@@ -42,7 +43,8 @@ var targets = []target{
 	{"test/dynamodb", "linux", "amd64", true},
 }
 
-// analyzers are those of go vet. The suite in x/tools is newer, and has two more.
+// analyzers lists the analyzers of go vet. It omits two that exist only in the newer suite of
+// x/tools.
 var analyzers = slices.DeleteFunc(slices.Clone(vet.Suite), func(a *analysis.Analyzer) bool {
 	return a.Name == "scannererr" || a.Name == "sqlrowserr"
 })
@@ -58,7 +60,8 @@ func main() {
 	}
 }
 
-// check returns the findings for all targets, and an error for each file that nothing checks.
+// check returns the vet findings for all targets, and an error for each Go file that neither a
+// target nor go vet covers.
 func check(root string, targets []target) error {
 	var errs []error
 	included := make(map[string]bool)

@@ -80,7 +80,8 @@ func format(tests []string) string {
 	return b.String()
 }
 
-// short is the root of every reference graph. It stands for testing.Short and the package long.
+// short is the reference graph's node for testing.Short, long.Test and long.Rounds. A test is long
+// if it depends on this node.
 const short = "-short"
 
 var testName = regexp.MustCompile(`^(Test|Fuzz|Example)`)
@@ -106,7 +107,8 @@ func list(fsys fs.FS) ([]string, error) {
 			return err
 		}
 		if !strings.HasSuffix(name, "_test.go") {
-			// The graph does not follow references into other packages.
+			// Reject uses of -short in non-test files: other packages could call them, and the
+			// graph does not track references across packages.
 			if len(make(graph).add(file)[short]) > 0 {
 				return fmt.Errorf("%s depends on -short, which only _test.go files may do", name)
 			}

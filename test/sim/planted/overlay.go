@@ -9,7 +9,8 @@ import (
 	"strings"
 )
 
-// switchesDir is the directory of the switches package, relative to the module root.
+// switchesDir is the directory of the generated package that selects the active bug, relative to
+// the module root.
 const switchesDir = "internal/planted"
 
 const module = "github.com/starling-db/starling"

@@ -109,14 +109,16 @@ func TestPlantedInDynamoDB(t *testing.T) {
 	}
 }
 
-// TestEditsFit verifies that every anchor matches the source. It does not compile the result.
+// TestEditsFit verifies that the text that each edit replaces still occurs exactly once in the
+// source. It does not compile the result.
 func TestEditsFit(t *testing.T) {
 	if _, err := overlay(); err != nil {
 		t.Error(err)
 	}
 }
 
-// TestShippedHasNoSwitch verifies that a build without the overlay does not import the switches.
+// TestShippedHasNoSwitch verifies that a normal build of the server imports no code for planted
+// bugs.
 func TestShippedHasNoSwitch(t *testing.T) {
 	deps, err := exec.Command("go", "list", "-deps", module+"/cmd/starling").Output()
 	if err != nil {

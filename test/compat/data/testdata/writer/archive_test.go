@@ -53,7 +53,8 @@ func (w *writer) awaitArchive() {
 	var since time.Time
 	w.c.Eventually("the archive has all writes", func() bool {
 		time.Sleep(time.Second)
-		// An idle node advances the archive only once a minute.
+		// Keep writing, because an idle node advances the archive's restorable time only once a
+		// minute.
 		tick, err := w.cl.Put(w.t.Context(), "last", client.NewKey("tick", ""), nil)
 		if err != nil {
 			return false

@@ -11,7 +11,7 @@ import (
 	"github.com/starling-db/starling/client"
 )
 
-// item is what a client is shown of an item, as a line of items.json.
+// item is a client's view of an item. Each line of items.json holds one.
 type item struct {
 	Bucket    string    `json:"bucket"`
 	Partition []byte    `json:"partition"`
@@ -57,7 +57,7 @@ func writeItems(items []item) (string, error) {
 	return b.String(), nil
 }
 
-// listBuckets has a line for the settings of each bucket.
+// listBuckets returns the settings of all buckets, one bucket per line.
 func listBuckets(t *testing.T, cl *client.Client) string {
 	t.Helper()
 	buckets, err := cl.ListBuckets(t.Context())

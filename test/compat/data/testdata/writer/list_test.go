@@ -12,8 +12,8 @@ import (
 	"github.com/starling-db/starling/storage"
 )
 
-// list says what is in the data directories of all nodes, which are down: who the node is, all records with all that is known of
-// their versions, and what it keeps for others.
+// list returns a text dump of each node's data directory: the node's identity, its records with
+// their version metadata, and its hints. The nodes must be stopped.
 func list(dir string) (string, error) {
 	var b bytes.Buffer
 	stores := make([]*storage.Store, nodes)
@@ -23,7 +23,7 @@ func list(dir string) (string, error) {
 		if err != nil {
 			return "", errors.Join(append(errs, err)...)
 		}
-		defer func() { _ = s.Close() }() // a store that has failed says so again
+		defer func() { _ = s.Close() }() // Close only repeats an earlier failure
 		stores[i] = s
 	}
 	for _, s := range stores {

@@ -22,18 +22,20 @@ var writeFlag = flag.String("write", "", "directory that TestWrite writes new da
 
 const (
 	nodes = 4
-	// away is the node that is down while hints for it are made.
+	// away is the index of the node that is stopped so that the others store hints for it.
 	away = 3
-	// century is a lifetime whose end nobody will see.
+	// century is a TTL long enough that it never expires in a test.
 	century = 100 * 365 * 24 * time.Hour
 )
 
-// written is when the data is written, as the nodes see it: a day that has passed on whatever machine it is opened.
+// written is the time on the nodes' clocks when they write the data. It is in the past on any
+// machine that later opens the data.
 var written = time.Date(2025, 1, 1, 0, 0, 0, 0, time.UTC)
 
 func nodeName(i int) string { return fmt.Sprint("n", i+1) }
 
-// start makes a cluster whose data is in a directory and whose clocks show a certain time, and starts no node of it.
+// start returns a cluster of stopped nodes, with their data directories in dir and their clocks set
+// to now.
 func start(t *testing.T, dir string, now time.Time) *testcluster.Cluster {
 	t.Helper()
 	c := testcluster.New(t, testcluster.Options{
@@ -49,7 +51,7 @@ func start(t *testing.T, dir string, now time.Time) *testcluster.Cluster {
 	return c
 }
 
-// TestWrite writes the data. It is run in the sources of the release that is to have written it.
+// TestWrite generates the golden data of the release in whose source tree it runs.
 func TestWrite(t *testing.T) {
 	if *writeFlag == "" {
 		t.Fatal("the -write flag is required")
@@ -68,7 +70,7 @@ func TestWrite(t *testing.T) {
 	}
 	w.resize("grown", 3)
 	linear := w.writeLinearAndArchive()
-	// What was written before a restart is in tables afterwards, and what is written later in logs.
+	// Restart the nodes to flush the earlier writes to SSTables. Later writes stay in the WAL.
 	for i := range nodes {
 		c.Stop(i)
 		c.Start(i)
@@ -87,7 +89,8 @@ func TestWrite(t *testing.T) {
 	}
 }
 
-// save writes testdata.
+// save writes the golden files: a tarball of the data directories, and the listings of their
+// buckets, items and records.
 func save(to, dir string, items []item, settings string) error {
 	if err := pack(dir, filepath.Join(to, "nodes.tar.gz")); err != nil {
 		return err
@@ -108,7 +111,7 @@ func save(to, dir string, items []item, settings string) error {
 	return nil
 }
 
-// buckets are those of the data. The first is always there.
+// buckets lists the buckets of the golden data. The first exists in every cluster.
 var buckets = []client.Bucket{
 	{Name: "default"},
 	{Name: "grown", N: 2},
@@ -117,12 +120,12 @@ var buckets = []client.Bucket{
 	{Name: "single", N: 1, R: client.One, W: client.One},
 }
 
-// writer fills a cluster.
+// writer writes the golden data to a cluster.
 type writer struct {
 	t  *testing.T
 	c  *testcluster.Cluster
 	cl *client.Client
-	// keys are those that it has written to, by bucket.
+	// keys lists the keys written so far, by bucket.
 	keys map[string][]client.Key
 }
 
@@ -155,7 +158,8 @@ func (w *writer) delete(bucket, partition, sort string, o ...client.CallOption) 
 	}
 }
 
-// items writes one of each kind.
+// items writes sample items to bucket b: binary, empty and large values, sort keys, siblings,
+// overwrites, deletes and TTLs.
 func (w *writer) items(b string) {
 	w.t.Helper()
 	w.put(b, "plain", "", "value")
@@ -179,7 +183,7 @@ func (w *writer) items(b string) {
 	w.put(b, "expires soon", "", "gone by the time it is opened", client.TTL(time.Hour))
 }
 
-// miss writes while one node is away, so that others keep hints for it.
+// miss writes items while one node is down, so that the other nodes store hints for it.
 func (w *writer) miss() {
 	w.t.Helper()
 	for i := range 8 {
@@ -189,7 +193,7 @@ func (w *writer) miss() {
 	w.put("default", "replaced", "", "sibling of a node that was away")
 }
 
-// read reads all that was written to some buckets.
+// read reads back every item that was written to the given buckets.
 func (w *writer) read(from ...client.Bucket) (items []item) {
 	w.t.Helper()
 	for _, b := range from {
@@ -200,7 +204,7 @@ func (w *writer) read(from ...client.Bucket) (items []item) {
 	return items
 }
 
-// resize gives a bucket another number of replicas.
+// resize changes a bucket's replication factor to n and waits for the rebalance.
 func (w *writer) resize(bucket string, n int) {
 	w.t.Helper()
 	change := client.Staging{Changes: []client.RingChange{{Kind: client.ResizeBucket, Bucket: bucket, N: n}}}
