@@ -52,7 +52,7 @@ func downgradeAndUpgrade(t *testing.T, r release.Release) {
 			seen[i] = got.Context
 		}
 		if blobs, err := filepath.Glob(filepath.Join(node.Dir, "db", "*.blob")); round == 0 && len(blobs) == 0 {
-			t.Fatalf("no value lies apart from its key: %v", err)
+			t.Fatalf("no blob file exists, so value separation is not tested: %v", err)
 		}
 		write(cl, round+1)
 	}

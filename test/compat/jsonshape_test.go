@@ -174,13 +174,13 @@ func TestShape(t *testing.T) {
 	golden := intersectShapes(must(`{"name": "a b", "sizes": [1, 2], "at": 17, "late": 1}`), must(`{"name": "a b", "sizes": [1, 2], "at": 18}`))
 	for _, c := range []struct{ name, now, fault string }{
 		{"the same", `{"name": "a b", "sizes": [1, 2], "at": 17}`, ""},
-		{"another value that is not steady", `{"name": "a b", "sizes": [1], "at": 99}`, ""},
+		{"changed value at an unstable path", `{"name": "a b", "sizes": [1], "at": 99}`, ""},
 		{"a new field", `{"name": "a b", "new": {}, "sizes": [2, 1], "at": 17}`, ""},
-		{"a field less", `{"sizes": [1, 2], "at": 17}`, `".name" is gone`},
-		{"another steady value", `{"name": "ab", "sizes": [1, 2], "at": 17}`, `".name" is ["ab"], and was ["a b"]`},
-		{"another kind", `{"name": "a b", "sizes": [1, 2], "at": "17"}`, `".at" is [string], and was [number]`},
-		{"null in its place", `{"name": "a b", "sizes": [1, 2], "at": null}`, `".at" is [null], and was [number]`},
-		{"null beside it", `{"name": "a b", "sizes": [1, 2, null], "at": 17}`, ""},
+		{"removed field", `{"sizes": [1, 2], "at": 17}`, `".name" is gone`},
+		{"changed value at a stable path", `{"name": "ab", "sizes": [1, 2], "at": 17}`, `".name" is ["ab"], and was ["a b"]`},
+		{"changed type", `{"name": "a b", "sizes": [1, 2], "at": "17"}`, `".at" is [string], and was [number]`},
+		{"value replaced by null", `{"name": "a b", "sizes": [1, 2], "at": null}`, `".at" is [null], and was [number]`},
+		{"null among other values", `{"name": "a b", "sizes": [1, 2, null], "at": 17}`, ""},
 		{"no elements", `{"name": "a b", "sizes": [], "at": 17}`, `".sizes[]" is gone`},
 		{"nothing", ``, `"" is gone`},
 	} {

@@ -33,7 +33,7 @@ func TestLinearNeedsThisVersion(t *testing.T) {
 	restart(0, present)
 	// The CLI may send the request to either node.
 	if got := run("bucket", "create", "line", "--conflict", "linear"); got.code == 0 || !strings.Contains(got.stderr, "upgrade") {
-		t.Errorf("a linear bucket with a node of the earlier release: exit %d: %s", got.code, got.stderr)
+		t.Errorf("creating a linearizable bucket with an old node: exit %d: %s; want an upgrade error", got.code, got.stderr)
 	}
 	if got := run("put", "greeting", "hello", "-w", "all"); got.code != 0 {
 		t.Error(got.stderr)
@@ -41,18 +41,18 @@ func TestLinearNeedsThisVersion(t *testing.T) {
 	for _, binary := range []string{present, earlier.starling, present} {
 		restart(1, binary)
 	}
-	c.Within(proctest.WaitTimeout, "a linear bucket is made", func() bool { return run("bucket", "create", "line", "--conflict", "linear").code == 0 })
+	c.Within(proctest.WaitTimeout, "a linearizable bucket is created", func() bool { return run("bucket", "create", "line", "--conflict", "linear").code == 0 })
 	if got := run("number", "add", "visits", "1", "-b", "line"); got.code != 0 {
 		t.Error(got.stderr)
 	}
 	last := c.Node(1)
 	c.Terminate(proctest.WaitTimeout, 1)
 	if got := runCommand(t, earlier.starling, "", last.Process.Args...); got.code != 1 || !strings.Contains(got.stderr, "has format 2") {
-		t.Errorf("the earlier release starts on the directory: exit %d: %s", got.code, got.stderr)
+		t.Errorf("the earlier release did not reject the directory's format: exit %d: %s", got.code, got.stderr)
 	}
 	c.Restart(1)
 	c.WaitReady()
 	if got := runCommand(t, present, last.Client, "get", "greeting"); got.stdout != "hello" {
-		t.Errorf("then this version shows %q: %s", got.stdout, got.stderr)
+		t.Errorf("get after restarting the current version: got %q, want hello: %s", got.stdout, got.stderr)
 	}
 }

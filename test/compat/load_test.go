@@ -134,10 +134,10 @@ func (l *load) readStdout(stdout io.Reader) {
 func (l *load) await(t *testing.T, more int64) {
 	t.Helper()
 	until := l.numSucceeded.Load() + more
-	l.c.Within(proctest.WaitTimeout, "the load goes on", func() bool {
+	l.c.Within(proctest.WaitTimeout, "the workload makes progress", func() bool {
 		select {
 		case <-l.stdoutClosed:
-			t.Fatal("the load has ended by itself")
+			t.Fatal("the workload exited unexpectedly")
 		default:
 		}
 		return l.numSucceeded.Load() >= until

@@ -52,12 +52,12 @@ func compareOutput(t *testing.T, outputFile string, now []lineResult) {
 		t.Fatal(err)
 	}
 	if !slices.EqualFunc(golden, now, func(a, b lineResult) bool { return a.line == b.line }) {
-		t.Fatalf("%s is of another script: after a change of the script it is written anew with -rewrite", outputFile)
+		t.Fatalf("%s does not match the script; regenerate it with -rewrite", outputFile)
 	}
 	for i, got := range now {
 		want := golden[i]
 		if got.code != want.code {
-			t.Errorf("starling %s: exit code %d, and it was %d", got.line, got.code, want.code)
+			t.Errorf("starling %s: exit code %d, want %d", got.line, got.code, want.code)
 		}
 		for _, fault := range want.stdout.breakingChanges(got.stdout) {
 			t.Errorf("starling %s: %s", got.line, fault)

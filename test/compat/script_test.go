@@ -232,7 +232,7 @@ func (s *scriptCluster) killTwo() {
 // awaitPeers waits until the nodes have chosen their anti-entropy peers, because that adds fields
 // to the output of status.
 func (s *scriptCluster) awaitPeers() {
-	s.awaitOnSurvivors("status tells of exchanges", func(n *proctest.Node) bool {
+	s.awaitOnSurvivors("status reports anti-entropy timings", func(n *proctest.Node) bool {
 		return strings.Contains(runCommand(s.t, s.binary, n.Client, "status", "-o", "json").stdout, `"exchange_ms"`)
 	})
 }

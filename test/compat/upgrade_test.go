@@ -103,7 +103,7 @@ func rollingUpgrade(t *testing.T, r release.Release, enableTLS bool) {
 		}
 	}
 	for _, binary := range []string{earlier.starling, present} {
-		c.Within(proctest.WaitTimeout, "starling verify finds nothing", func() bool {
+		c.Within(proctest.WaitTimeout, "starling verify succeeds", func() bool {
 			return runCommand(t, binary, c.Node(0).Client, "verify").code == 0
 		})
 	}
@@ -185,7 +185,7 @@ func checkSetCommand(t *testing.T, c *proctest.Cluster, binary string, known boo
 	if known {
 		want, code = "after", 0
 	}
-	c.Within(proctest.WaitTimeout, "starling set ends with "+fmt.Sprint(code), func() bool {
+	c.Within(proctest.WaitTimeout, "starling set exits with code "+fmt.Sprint(code), func() bool {
 		return runCommand(t, binary, node, "delete", "item-to-set", "-w", "all", "--strict").code == 0 &&
 			runCommand(t, binary, node, "put", "item-to-set", "before", "-w", "all", "--strict").code == 0 &&
 			runCommand(t, binary, node, "set", "item-to-set", "after", "-w", "all", "--strict").code == code

@@ -63,7 +63,7 @@ func TestReadRunRejectsInvalidInput(t *testing.T) {
 		{"another version", `{"format":"starling-history","version":9}`, "version 9: want"},
 		{"a broken line", lines[0] + lines[1] + "{\n", "line 3"},
 		{"an unknown line", lines[0] + "{}\n", "line 2 is neither"},
-		{"a cut", strings.Join(lines[:5], ""), "truncated"},
+		{"a truncated file", strings.Join(lines[:5], ""), "truncated"},
 	} {
 		_, err := history.ReadRun(strings.NewReader(c.text))
 		if err == nil || !strings.Contains(err.Error(), c.want) {
@@ -81,7 +81,7 @@ func (failingWriter) Write([]byte) (int, error) { return 0, errors.New("no room"
 
 func TestWriteFails(t *testing.T) {
 	if err := history.Write(failingWriter{}, sampleRun()); err == nil || !strings.Contains(err.Error(), "no room") {
-		t.Errorf("%v, want that there is no room", err)
+		t.Errorf("got %v, want the writer's error", err)
 	}
 }
 
@@ -96,6 +96,6 @@ func TestSummarize(t *testing.T) {
 		t.Errorf("%s", text)
 	}
 	if (history.Summary{}).FaultedShare() != 0 {
-		t.Error("a share of nothing")
+		t.Error("FaultedShare of an empty summary is not 0")
 	}
 }

@@ -37,7 +37,7 @@ func TestRecorder(t *testing.T) {
 	seen := map[int]bool{}
 	for _, op := range ops {
 		if seen[op.Index] || op.Start >= op.End {
-			t.Errorf("operation %d from %v to %v, or twice", op.Index, op.Start, op.End)
+			t.Errorf("operation %d (%v to %v) is duplicated or does not end after its start", op.Index, op.Start, op.End)
 		}
 		seen[op.Index] = true
 	}

@@ -36,12 +36,12 @@ func TestLoad(t *testing.T) {
 		want := done.Load() + 200
 		c.Eventually(what, func() bool { return done.Load() >= want })
 	}
-	more("it works")
+	more("operations complete")
 	c.Crash(2)
-	more("two nodes work")
+	more("operations complete with one node down")
 	c.Start(2)
-	more("it works again")
-	c.Eventually("the lease passes on", func() bool { held, written := l.LeaseStats(); return held > 2 && written > 10 })
+	more("operations complete after the restart")
+	c.Eventually("the lease is acquired several times", func() bool { held, written := l.LeaseStats(); return held > 2 && written > 10 })
 	for _, v := range l.Finish() {
 		t.Error(v)
 	}
@@ -58,6 +58,6 @@ func TestLoad(t *testing.T) {
 		}
 	}
 	if len(linear.Check(run)) == 0 {
-		t.Error("all sums are wrong, and nobody complains")
+		t.Error("the checker accepted a history with wrong counter values")
 	}
 }

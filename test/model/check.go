@@ -67,7 +67,7 @@ func (c checker) checkStep() {
 		}
 		readable |= 1 << i
 		if revived := has[i] & c.w.superseded; revived != 0 {
-			c.w.fail("revived: %s shows w%d, whose successor's past is purged", names[i], lowestIndex(revived))
+			c.w.fail("revived: %s has w%d, which a purged causal history had superseded", names[i], lowestIndex(revived))
 		}
 	}
 	c.checkLowWatermarks(has)
@@ -94,7 +94,7 @@ func (c checker) checkLowWatermarks(has [owners]set) {
 		for rest := lacks; rest != 0; rest &= rest - 1 {
 			n := lowestIndex(rest)
 			if d, ok := c.highestDot(n); ok && d.HLC <= m.lowWatermark {
-				c.w.fail("untrue: the floor %v of %s covers acknowledged w%d, which it lacks",
+				c.w.fail("untrue: the low watermark %v of %s covers acknowledged w%d, which it lacks",
 					showHLC(m.lowWatermark), names[i], n)
 			}
 		}
@@ -127,7 +127,7 @@ func (c checker) checkQuorum(present set) {
 // checkRead checks that the merged result of a read contains no resurrected version.
 func (c checker) checkRead(item int, s causal.State) {
 	if revived := writesOf(s.Versions) & c.w.superseded; revived != 0 {
-		c.w.fail("revived: a read of item %d returns w%d, whose successor's past is purged", item, lowestIndex(revived))
+		c.w.fail("revived: a read of item %d returns w%d, which a purged causal history had superseded", item, lowestIndex(revived))
 	}
 }
 
@@ -164,7 +164,7 @@ func (c checker) checkEnd() {
 	}
 	present := final | c.w.purged
 	if lost := c.w.acked() &^ c.w.withAncestors(present); lost != 0 {
-		c.w.fail("lost: acknowledged w%d is at no owner, nor a successor", lowestIndex(lost))
+		c.w.fail("lost: no owner has stored or superseded acknowledged w%d", lowestIndex(lost))
 	}
 	for x := range c.w.writes {
 		if revived := c.w.writes[x].seen & final; revived != 0 && (present.has(x) || c.w.writes[x].acked) {

@@ -50,8 +50,8 @@ func TestSafe(t *testing.T) {
 	}
 	t.Logf("%d seeds: %+v", seedsOr(10_000), all)
 	for name, n := range map[string]int{
-		"acknowledged writes": all.Acked, "rounds": all.Rounds, "void rounds": all.AbortedRounds, "purged tombstones": all.Tombstones,
-		"purged pasts": all.PurgedHistories, "rebuilt owners": all.Rebuilt, "refused writes": all.Refused, "unnoticed put-backs": all.UndetectedLosses, "lost items": all.LostItems,
+		"acknowledged writes": all.Acked, "rounds": all.Rounds, "aborted rounds": all.AbortedRounds, "purged tombstones": all.Tombstones,
+		"purged causal histories": all.PurgedHistories, "rebuilt owners": all.Rebuilt, "refused writes": all.Refused, "undetected data losses": all.UndetectedLosses, "lost items": all.LostItems,
 	} {
 		if n == 0 {
 			t.Errorf("no %s: the model proves nothing about them", name)
@@ -130,7 +130,7 @@ func TestWeakenedRulesAreCaught(t *testing.T) {
 			}
 			seed, res, _ := search(r, k.from, seedsOr(k.of), *stepsFlag)
 			if res.Problem == "" {
-				t.Fatalf("nothing went wrong in %d seeds from %d on", seedsOr(k.of), k.from)
+				t.Fatalf("no violation in %d seeds starting at %d", seedsOr(k.of), k.from)
 			}
 			t.Logf("seed %d: %s", seed, res.Problem)
 			if *ruleFlag != "" {
@@ -140,7 +140,7 @@ func TestWeakenedRulesAreCaught(t *testing.T) {
 	}
 	for _, name := range RuleNames() {
 		if !known[name] && redundant[name] == "" && !slices.Contains(scenarioRules, name) {
-			t.Errorf("rule %s is neither tried nor told nor said to be redundant", name)
+			t.Errorf("rule %s has no seed range or scenario, and is not listed as redundant", name)
 		}
 	}
 }

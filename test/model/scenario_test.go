@@ -72,7 +72,7 @@ func TestLateRepairWhileRebuilding(t *testing.T) {
 		w.exchangeItem(2, false)
 		checker{w}.checkStep()
 		if w.stats.Rebuilt != 1 || w.stats.Tombstones == 0 {
-			t.Errorf("the story went otherwise: %+v", w.stats)
+			t.Errorf("want one rebuild and a purged tombstone, got %+v", w.stats)
 		}
 	})
 }

@@ -88,7 +88,7 @@ func TestCARotation(t *testing.T) {
 	ctx, cancel := context.WithTimeout(t.Context(), 5*time.Second)
 	defer cancel()
 	if _, err := stolen.Ring(ctx); err == nil {
-		t.Error("a client goes on with a certificate of the old CA")
+		t.Error("a client certificate from the old CA is still accepted")
 	}
 	run := &history.Run{Buckets: workload.Buckets(), Ops: l.Finish()}
 	if n := failed.Load(); n > 0 {
@@ -96,12 +96,12 @@ func TestCARotation(t *testing.T) {
 	}
 	for i := range c.Size() {
 		if !strings.Contains(c.Node(i).ReadLog(), `msg="peer state changed" `) {
-			t.Errorf("the log of %s does not say how it sees the others", c.Node(i).Name)
+			t.Errorf("the log of %s has no peer state changes", c.Node(i).Name)
 		}
 		for line := range strings.Lines(c.Node(i).ReadLog()) {
 			// Requests may be late on a busy machine, but no connection may fail.
 			if strings.Contains(line, `msg="peer state changed" `) && (strings.Contains(line, "to=dead") || strings.Contains(line, "connection failed")) {
-				t.Errorf("%s took a node for dead that lived: %s", c.Node(i).Name, line)
+				t.Errorf("%s marked a live node dead or lost its connection: %s", c.Node(i).Name, line)
 			}
 		}
 	}
@@ -122,7 +122,7 @@ func TestCARotation(t *testing.T) {
 				cert, err := tls.LoadX509KeyPair(filepath.Join(dir, "node.crt"), filepath.Join(dir, "node.key"))
 				must(t, err)
 				if open := staysOpen(t, addr, &cert); open != want {
-					t.Errorf("%s at %s is open to a certificate in %s: %v", c.Node(i).Name, addr, dir, open)
+					t.Errorf("%s at %s accepts the certificate in %s: got %v, want the opposite", c.Node(i).Name, addr, dir, open)
 				}
 			}
 		}

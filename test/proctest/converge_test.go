@@ -38,17 +38,17 @@ func TestConvergence(t *testing.T) {
 	c := New(t, Options{Nodes: 3, Args: []string{"--repair-interval", "10s"}})
 	tr := newTraffic(c)
 	storeItems(t, tr, *convergeFlag)
-	c.Within(2*WaitTimeout, "each partition has had two rounds", func() bool { return c.sumMetrics("starling_round_partitions_total") >= 2*256 })
+	c.Within(2*WaitTimeout, "each partition has completed two watermark rounds", func() bool { return c.sumMetrics("starling_round_partitions_total") >= 2*256 })
 
 	lost, bytes, took, sent, _ := c.measureRepair(tr, 100)
-	checkDuration(t, "every hundredth item was back", took, convergeBound)
-	t.Logf("%d items of %d bytes were back after %v, and %.0f bytes of states were sent", lost, bytes, took, sent)
+	checkDuration(t, "the lost items were repaired", took, convergeBound)
+	t.Logf("%d items (%d bytes) were repaired after %v; anti-entropy sent %.0f bytes", lost, bytes, took, sent)
 	if sent > 2*float64(bytes) {
 		t.Errorf("%.0f bytes were sent for %d that differed", sent, bytes)
 	}
 	healthy := tr.openLoop(convergeRate, *loadTimeFlag)
 	lost, bytes, took, sent, meanwhile := c.measureRepair(tr, 1)
-	t.Logf("%d items of %d bytes were back after %v, and %.0f bytes of states were sent", lost, bytes, took, sent)
+	t.Logf("%d items (%d bytes) were repaired after %v; anti-entropy sent %.0f bytes", lost, bytes, took, sent)
 	tail := float64(meanwhile.percentile(0.99)) / float64(healthy.percentile(0.99))
 	t.Logf("healthy:   %v%s", healthy, healthy.errors())
 	t.Logf("meanwhile: %v%s", meanwhile, meanwhile.errors())
@@ -56,7 +56,7 @@ func TestConvergence(t *testing.T) {
 	if *enforceTargetsFlag && tail > 2 {
 		t.Errorf("p99 was %.2f times the healthy one, want 2 at most", tail)
 	}
-	c.Within(WaitTimeout, "starling verify finds nothing", func() bool {
+	c.Within(WaitTimeout, "starling verify succeeds", func() bool {
 		return exec.Command(c.Binary, "verify", "--addr", c.Node(0).Client).Run() == nil
 	})
 }
@@ -133,7 +133,7 @@ func (c *Cluster) measureRepair(tr *traffic, oneIn int) (lost, bytes int, took t
 		load.Wait()
 	})
 	defer end()
-	c.Within(10*time.Minute, "what was lost is back", func() bool {
+	c.Within(10*time.Minute, "the lost items are repaired", func() bool {
 		time.Sleep(repairPollInterval) // a scrape costs milliseconds and must not slow the clients
 		return c.sumMetrics("starling_repair_items_fetched_total", "starling_repair_items_pushed_total")-mended >= float64(lost)
 	})

@@ -75,7 +75,7 @@ func (c *Cluster) slowDown(i int) (quick func()) {
 // latency with the healthy periods in between.
 func TestLoadWithSlowNode(t *testing.T) {
 	if !*enforceTargetsFlag {
-		t.Skip("a measurement: -strict-figures holds it against what is promised")
+		t.Skip("performance test: run it with -strict-figures")
 	}
 	c := New(t, Options{})
 	tr := newTraffic(c)

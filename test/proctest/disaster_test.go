@@ -71,7 +71,7 @@ func disaster(t *testing.T, next successor) {
 	w.stop()
 	t.Logf("%d writes; the most that could have been lost was %v, at the end %v", w.acked(), worst, lost.Sub(until))
 	if worst > maxDataLoss {
-		t.Errorf("%v could have been lost", worst)
+		t.Errorf("the archive lagged by %v, which exceeds the recovery point objective", worst)
 	}
 
 	after := New(t, Options{Nodes: next.nodes, Name: "after", Args: append(args, "--partitions", strconv.Itoa(next.partitions))})
@@ -81,7 +81,7 @@ func disaster(t *testing.T, next successor) {
 	r, err := ac.RestoreBucket(t.Context(), client.RestoreRequest{Bucket: "counts", To: "counts", Apply: true}, client.Timeout(WaitTimeout))
 	must(t, err)
 	if r.At.Before(until) {
-		t.Errorf("restored to %v, though the cluster had said that the archive has everything up to %v", r.At, until)
+		t.Errorf("restored to %v, but the archive was reported complete up to %v", r.At, until)
 	}
 	after.Within(WaitTimeout, "the bucket is restored", func() bool {
 		for i := range writers { // enough keys to reach every node
@@ -222,7 +222,7 @@ func (w *counters) check(cl *client.Client, at time.Time) {
 			}
 		}
 		if have < least || have > most {
-			w.t.Errorf("item %s is %d, and at %v it was %d to %d", key, have, at, least, most)
+			w.t.Errorf("item %s is %d after a restore to %v, want %d to %d", key, have, at, least, most)
 		}
 	}
 }

@@ -198,17 +198,17 @@ func TestFullDisk(t *testing.T) {
 		}
 		return m["starling_"+name]
 	}
-	f.Within(WaitTimeout, "the ballast is there", f.disk.hasBallast)
+	f.Within(WaitTimeout, "the ballast file is allocated", f.disk.hasBallast)
 	for i := range 20 {
 		f.mustPut(f.all, bucket, fmt.Sprint("before", i), client.Strict())
 	}
 	f.mustPut(f.all, singleBucket, f.victimOnlyKey(0), client.Strict())
 
 	f.disk.fill(reserve - 4<<20)
-	took := f.Within(WaitTimeout, "the node notices", func() bool { return figure("disk_full") == 1 })
-	t.Logf("noticed after %v", took)
+	took := f.Within(WaitTimeout, "the node detects the full disk", func() bool { return figure("disk_full") == 1 })
+	t.Logf("the full disk was detected after %v", took)
 	if took > 2*time.Second {
-		t.Errorf("noticed after %v", took)
+		t.Errorf("the full disk was detected after %v", took)
 	}
 	f.wantRefused(f.victimOnlyKey(1))
 	f.readAll()
@@ -224,12 +224,12 @@ func TestFullDisk(t *testing.T) {
 	f.Kill9(f.victim)
 	f.disk.fill(0) // the node may have freed the WAL of a flushed memtable in the meantime
 	if left := f.disk.free(); left > 0 || !f.disk.hasBallast() {
-		t.Errorf("%d bytes are free when the node starts, and the ballast is there: %t", left, f.disk.hasBallast())
+		t.Errorf("before the restart: %d bytes free, ballast allocated: %t; want 0 and true", left, f.disk.hasBallast())
 	}
 	f.Restart(f.victim)
 	f.WaitReady()
 	if f.disk.hasBallast() {
-		t.Error("the node started on the full disk without the room of its ballast")
+		t.Error("the node started on the full disk without releasing its ballast")
 	}
 	f.wantRefused(f.victimOnlyKey(1))
 	f.readAll()
@@ -242,11 +242,11 @@ func TestFullDisk(t *testing.T) {
 
 	f.disk.removeFiller()
 	resumed := time.Now()
-	took = f.Within(WaitTimeout, "writes go on by themselves", func() bool {
+	took = f.Within(WaitTimeout, "writes resume automatically", func() bool {
 		return f.put(f.all, singleBucket, f.victimOnlyKey(1), client.Strict()) == nil
 	})
-	t.Logf("writes went on after %v", took)
-	f.Within(WaitTimeout, "the ballast is made again", f.disk.hasBallast)
+	t.Logf("writes resumed after %v", took)
+	f.Within(WaitTimeout, "the ballast file is recreated", f.disk.hasBallast)
 	awaitNoHints(f.Cluster, f.all, resumed)
 	f.readAll()
 	t.Logf("every owner holds the same versions of %d items", compareDisks(t, f.Cluster, f.all))

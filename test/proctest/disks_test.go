@@ -115,7 +115,7 @@ func compareDisks(t *testing.T, c *Cluster, cl *client.Client) int {
 			switch {
 			case !epoch.Base.IsOwner(partition, b.N, id):
 				if ok {
-					report("%q: %s holds it and is no owner", key.Partition, names[id])
+					report("%q: stored on %s, which is not an owner", key.Partition, names[id])
 				}
 			case !ok || !there:
 				if id != owners[0] || ok != there {

@@ -86,7 +86,7 @@ func TestSurvivesCommonHostConditions(t *testing.T) {
 	}
 	for i := range 2 {
 		if !c.Node(i).Running() {
-			t.Errorf("%s has ended", c.Node(i).Name)
+			t.Errorf("%s has exited", c.Node(i).Name)
 		}
 	}
 }

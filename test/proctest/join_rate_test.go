@@ -18,7 +18,7 @@ var joinFlag = flag.Int("join-items", 0, "how many items of 1 KiB TestJoinRate s
 // rate limit. The node must not stream faster than the limit.
 func TestJoinRate(t *testing.T) {
 	if *joinFlag == 0 {
-		t.Skip("a measurement: -join-items says of how much (package transfer tests that the rate is held)")
+		t.Skip("performance test: run it with -join-items (package transfer tests the rate limit)")
 	}
 	c := New(t, Options{Nodes: 3})
 	tr := newTraffic(c)
@@ -34,14 +34,14 @@ func TestJoinRate(t *testing.T) {
 		}
 		join(t, n, c, cl, float64(rate))
 		var left error
-		c.Within(WaitTimeout, "it can leave again", func() bool {
+		c.Within(WaitTimeout, "the new node starts leaving", func() bool {
 			if _, left = cl.StageChanges(t.Context(), client.Staging{Changes: eachNode(client.LeaveNode, n.Name)}); left == nil {
 				_, _, left = cl.ApplyChanges(t.Context(), "")
 			}
 			return left == nil
 		}, func() string { return fmt.Sprint(left) })
 		if code, err := n.Wait(WaitTimeout); err != nil || code != 0 {
-			t.Fatalf("%s has left, and ended with %d, %v", n.Name, code, err)
+			t.Fatalf("%s left the cluster and exited with code %d, %v; want 0", n.Name, code, err)
 		}
 	}
 }
@@ -51,7 +51,7 @@ func TestJoinRate(t *testing.T) {
 func join(t *testing.T, n *Node, c *Cluster, cl *client.Client, most float64) {
 	t.Helper()
 	var err error
-	c.Within(WaitTimeout, "it can join", func() bool {
+	c.Within(WaitTimeout, "the new node starts joining", func() bool {
 		if _, err = cl.StageChanges(t.Context(), client.Staging{Changes: eachNode(client.AddNode, n.Name)}); err == nil {
 			_, _, err = cl.ApplyChanges(t.Context(), "")
 		}
@@ -59,7 +59,7 @@ func join(t *testing.T, n *Node, c *Cluster, cl *client.Client, most float64) {
 	}, func() string { return fmt.Sprint(err) })
 	began, busy := time.Now(), c.cpuSeconds(n)
 	bytes := 0.0
-	c.Within(10*time.Minute, "it has what it owns", func() bool {
+	c.Within(10*time.Minute, "the new node has streamed its ranges", func() bool {
 		time.Sleep(80 * time.Millisecond) // frequent scrapes would distort the measurement
 		figures, err := probe.Metrics(t.Context(), n)
 		bytes = figures["starling_transfer_bytes_total"]
@@ -69,7 +69,7 @@ func join(t *testing.T, n *Node, c *Cluster, cl *client.Client, most float64) {
 	rate := bytes / took.Seconds()
 	t.Logf("%.1f MB in %v: %.1f MB/s, with %.1f s of processor time of all nodes", bytes/1e6, took.Round(time.Millisecond), rate/1e6, c.cpuSeconds(n)-busy)
 	if most > 0 && rate > 1.1*most {
-		t.Errorf("%.1f MB/s, and %.1f were allowed", rate/1e6, most/1e6)
+		t.Errorf("streamed %.1f MB/s, want at most %.1f", rate/1e6, most/1e6)
 	}
 }
 

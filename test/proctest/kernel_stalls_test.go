@@ -74,7 +74,7 @@ func threadNamed(t *testing.T, name string) (schedstat string) {
 		if b, err := os.ReadFile(file); err == nil && strings.TrimSpace(string(b)) == name {
 			schedstat = filepath.Join(filepath.Dir(file), "schedstat")
 			if threadCPUTime(schedstat) == 0 {
-				t.Fatalf("%s doesn't say how long %s has run", schedstat, name)
+				t.Fatalf("%s reports no CPU time for %s", schedstat, name)
 			}
 			return schedstat
 		}

@@ -106,7 +106,7 @@ func (c *Cluster) checkLogins(t *testing.T, certs string) {
 				break
 			}
 			if time.Since(began) > WaitTimeout {
-				t.Fatalf("node %d takes a void token: exit %d: %s%s", node, code, out, errs)
+				t.Fatalf("node %d does not reject a revoked token: exit %d: %s%s", node, code, out, errs)
 			}
 		}
 	}

@@ -50,17 +50,17 @@ func TestLoadShedding(t *testing.T) {
 			most = max(most, row[0])
 		}
 	}
-	t.Logf("at 4 times the peak %.2f of it was done; %.2f", median(shares), shares)
+	t.Logf("throughput at 4 times the peak load: %.2f of the peak; all runs: %.2f", median(shares), shares)
 	if *enforceTargetsFlag {
-		t.Logf("as calm as before %v after the load", recovered.Round(time.Millisecond))
+		t.Logf("latency recovered %v after the overload", recovered.Round(time.Millisecond))
 	}
-	t.Logf("a node took %.0f MiB at most", most/(1<<20))
+	t.Logf("peak memory of a node: %.0f MiB", most/(1<<20))
 	const least = 0.8
 	if got := median(shares); *enforceTargetsFlag && got < least {
-		t.Errorf("at 4 times the peak %.2f of it was done, want %.2f", got, least)
+		t.Errorf("throughput at 4 times the peak load: %.2f of the peak, want at least %.2f", got, least)
 	}
 	if most > overloadMemory {
-		t.Errorf("a node took %.0f MiB, want %d at most", most/(1<<20), overloadMemory>>20)
+		t.Errorf("a node used %.0f MiB, want at most %d", most/(1<<20), overloadMemory>>20)
 	}
 }
 
@@ -78,7 +78,7 @@ func waitForRecovery(t *testing.T, tr *traffic, rate float64, before phase) time
 			return at.Sub(begun)
 		}
 		if time.Since(begun) > limit {
-			t.Errorf("%v after the load: %v, and before it %v%s", limit, now, before, now.errors())
+			t.Errorf("not recovered %v after the overload: %v; baseline: %v%s", limit, now, before, now.errors())
 			return limit
 		}
 	}

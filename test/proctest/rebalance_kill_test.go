@@ -245,7 +245,7 @@ func (m *rebalanceCluster) change(c ringChange, s killStage) {
 	m.apply(begun)
 	if s.reachedBy != nil {
 		var victim *Node
-		m.Within(WaitTimeout, c.name+": somebody comes to the stage "+s.name, func() bool {
+		m.Within(WaitTimeout, c.name+": a node reaches the stage "+s.name, func() bool {
 			i := slices.IndexFunc(m.nodes, func(n *Node) bool { return s.reachedBy(n, n.ReadLog()[said[n]:], begun) })
 			if i >= 0 {
 				victim = m.nodes[i]
@@ -283,7 +283,7 @@ func (m *rebalanceCluster) killAndStart(n *Node) {
 func (m *rebalanceCluster) apply(begun uint64) {
 	m.t.Helper()
 	var err error
-	m.Within(WaitTimeout, "the move begins", func() bool {
+	m.Within(WaitTimeout, "the rebalance starts", func() bool {
 		if r, look := m.cl.DescribeRing(m.t.Context()); look == nil && r.Epoch >= begun {
 			return true
 		}
@@ -295,7 +295,7 @@ func (m *rebalanceCluster) apply(begun uint64) {
 func (m *rebalanceCluster) abort() {
 	m.t.Helper()
 	var err error
-	m.Within(WaitTimeout, "the move is given up", func() bool {
+	m.Within(WaitTimeout, "the rebalance is aborted", func() bool {
 		if _, err = m.cl.AbortMove(m.t.Context()); err == nil {
 			return true
 		}
@@ -309,14 +309,14 @@ func (m *rebalanceCluster) abort() {
 func (m *rebalanceCluster) waitForRebalance(c ringChange, asked client.RingChange) {
 	m.t.Helper()
 	var why string
-	m.Within(WaitTimeout, c.name+": the ring is as it was asked for", func() bool {
+	m.Within(WaitTimeout, c.name+": the topology change completes", func() bool {
 		why = m.pendingReason(c, asked)
 		return why == ""
 	}, func() string { return why })
 	switch last := m.last(); c.name {
 	case "leave":
 		if code, err := last.Wait(WaitTimeout); err != nil || code != 0 {
-			m.t.Errorf("%s has left, and ended with %d, %v", last.Name, code, err)
+			m.t.Errorf("%s left the cluster and exited with code %d, %v; want 0", last.Name, code, err)
 		}
 		m.nodes = m.nodes[:len(m.nodes)-1]
 	case "abort":
@@ -333,7 +333,7 @@ func (m *rebalanceCluster) pendingReason(c ringChange, asked client.RingChange) 
 	case err != nil:
 		return err.Error()
 	case r.Moving:
-		return fmt.Sprintf("epoch %d still moves: %v", r.Epoch, r.Waiting)
+		return fmt.Sprintf("epoch %d is still rebalancing: %v", r.Epoch, r.Waiting)
 	case !c.isApplied(r, asked):
 		return fmt.Sprintf("members %+v", r.Members)
 	}

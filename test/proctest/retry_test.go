@@ -49,7 +49,7 @@ func TestLostReply(t *testing.T) {
 	t.Logf("%d puts lost their reply; %d retries found the write done", puts, repeated)
 	// With W=all, every replica has the write before the reply is sent.
 	if repeated != puts {
-		t.Errorf("%d of %d retries were told that the write had been done", repeated, puts)
+		t.Errorf("%d of %d retries were reported as Repeated, want all", repeated, puts)
 	}
 }
 
@@ -77,7 +77,7 @@ func TestRetryOfReplaced(t *testing.T) {
 	}
 	again, err := cl.Put(ctx, bucket, key, []byte("old"), client.WithRequestID(id))
 	if err != nil || !again.Repeated {
-		t.Errorf("the retry: %+v, %v, want it told that the write had been done", again, err)
+		t.Errorf("retry: got %+v, %v; want Repeated", again, err)
 	}
 	checkVersions(t, cl, key, "new")
 }

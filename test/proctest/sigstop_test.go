@@ -31,7 +31,7 @@ func TestStopped(t *testing.T) {
 	records := l.finish()
 
 	if d.avoided.IsZero() {
-		t.Fatalf("the others have not found the stopped node within %v", WaitTimeout)
+		t.Fatalf("the other nodes did not detect the stopped node within %v", WaitTimeout)
 	}
 	t.Logf("the stopped node was avoided after %v", d.avoided.Sub(stopped))
 	t.Logf("before: %s", summary(startedBetween(records, time.Time{}, stopped)))

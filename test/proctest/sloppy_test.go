@@ -41,11 +41,11 @@ func TestSloppy(t *testing.T) {
 	records := l.finish()
 
 	if d.confirmed.IsZero() {
-		t.Fatalf("the survivors have not found the dead nodes within %v", WaitTimeout)
+		t.Fatalf("the survivors did not detect the dead nodes within %v", WaitTimeout)
 	}
 	found := d.confirmed.Sub(killed)
 	t.Logf("killed nodes were avoided after %v", d.avoided.Sub(killed))
-	checkDuration(t, "all had declared them dead", found, detectionBound)
+	checkDuration(t, "all survivors had declared the killed nodes dead", found, detectionBound)
 	t.Logf("before: %s", summary(startedBetween(records, time.Time{}, killed)))
 	t.Logf("away:   %s", summary(startedBetween(records, killed, returned)))
 	t.Logf("after:  %s", summary(startedBetween(records, returned, time.Now())))

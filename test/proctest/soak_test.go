@@ -81,7 +81,7 @@ func TestSoak(t *testing.T) {
 	t.Log(table)
 	if grew {
 		soakLeaked = true
-		t.Errorf("a figure grew by more than %.0f %% and its slack", (maxGrowth-1)*100)
+		t.Errorf("a resource metric grew by more than %.0f %% plus its slack", (maxGrowth-1)*100)
 	}
 	awaitNoHints(c, cl, ended)
 	t.Logf("every owner holds the same versions of %d items", compareDisks(t, c, cl))

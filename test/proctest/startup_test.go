@@ -32,7 +32,7 @@ func wantFailure(t *testing.T, n *Node, says ...string) {
 	}
 	for _, s := range append(says, "starling: ") {
 		if !strings.Contains(log, s) {
-			t.Errorf("%s does not say %q but:\n%s", n.Name, s, log)
+			t.Errorf("the log of %s lacks %q:\n%s", n.Name, s, log)
 		}
 	}
 	if strings.Contains(log, "goroutine ") {
@@ -103,10 +103,10 @@ func TestForeignClusterGossipIsRejected(t *testing.T) {
 		t.Errorf("the cluster has the nodes %v, want its own only", got)
 	}
 	if err := probe.Ready(t.Context(), wrongName.Addrs); err == nil {
-		t.Error("a node with the wrong cluster name says that it is ready")
+		t.Error("a node with the wrong cluster name reports ready")
 	}
 	if err := probe.Ready(t.Context(), n.Addrs); err != nil {
-		t.Errorf("the node they talked to: %v", err)
+		t.Errorf("the node that rejected the gossip is not ready: %v", err)
 	}
 }
 

@@ -51,7 +51,7 @@ func TestStrict(t *testing.T) {
 	records := l.finish()
 
 	if d.avoided.IsZero() || d.confirmed.IsZero() {
-		t.Fatalf("the survivors have not found the killed nodes within %v", WaitTimeout)
+		t.Fatalf("the survivors did not detect the killed nodes within %v", WaitTimeout)
 	}
 	t.Logf("killed nodes were avoided after %v", d.avoided.Sub(killed))
 	t.Logf("before: %s", summary(startedBetween(records, time.Time{}, killed)))
@@ -211,7 +211,7 @@ func checkRefusals(t *testing.T, records []*record, gone func(client.Key) bool, 
 		}
 	}
 	if len(refusals) == 0 {
-		t.Fatal("no write was refused: the test has shown nothing")
+		t.Fatal("no write was rejected, so the loss of quorum was not tested")
 	}
 	t.Logf("the first write begun after detection was refused %v after it", first.Sub(detected))
 	checkTimes(t, "refusals under load", refusals, limit)

@@ -69,7 +69,7 @@ func TestMoveToTLS(t *testing.T) {
 			must(t, err)
 		}
 		if round == 1 && c.sumMetrics("starling_requests_refused_later_total") == 0 {
-			t.Error("nobody would be rejected, though the load has no certificate")
+			t.Error("starling_requests_refused_later_total is 0, although the clients have no certificate")
 		}
 		if round == 1 { // all nodes have TLS: they share gossip keys and activate one after a minute
 			c.Within(2*WaitTimeout, "gossip is encrypted on all nodes", func() bool { return c.sumMetrics("starling_gossip_sealed") == float64(c.Size()) },
@@ -141,7 +141,7 @@ func (c *Cluster) checkNoFalseDeaths(t *testing.T, down []outage) {
 			at, err := time.Parse(time.RFC3339, line[1])
 			must(t, err)
 			if !slices.ContainsFunc(down, func(d outage) bool { return d.name == line[2] && at.After(d.from) && at.Before(d.until) }) {
-				t.Errorf("a node took %s for dead while it ran: %s", line[2], line[0])
+				t.Errorf("%s was declared dead while it was running: %s", line[2], line[0])
 			}
 		}
 	}
@@ -242,7 +242,7 @@ func (c *Cluster) checkCredentials(t *testing.T, certs string) {
 			{"a node", pair(node, "node"), true},
 		} {
 			if open := staysOpen(t, port.addr, try.cert); open != try.open {
-				t.Errorf("%s port: open to %s: %v", port.name, try.name, open)
+				t.Errorf("%s port accepts %s: got %v, want the opposite", port.name, try.name, open)
 			}
 		}
 		conn, err := net.Dial("tcp", port.addr)

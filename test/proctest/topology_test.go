@@ -77,11 +77,11 @@ func TestTopologyChanges(t *testing.T) {
 	})
 	for _, n := range leaving {
 		if code, err := n.Wait(WaitTimeout); err != nil || code != 0 {
-			t.Errorf("%s has left, and ended with %d, %v", n.Name, code, err)
+			t.Errorf("%s left the cluster and exited with code %d, %v; want 0", n.Name, code, err)
 		}
 	}
 	r.finish(t)
-	c.Within(WaitTimeout, "starling verify finds nothing", func() bool {
+	c.Within(WaitTimeout, "starling verify succeeds", func() bool {
 		return exec.Command(c.Binary, "verify", "--addr", c.Node(2).Client).Run() == nil
 	})
 }
@@ -110,7 +110,7 @@ func (c *Cluster) measureRebalance(tr *traffic, cl *client.Client, s *stalls, re
 	defer cancel()
 	var task string
 	var err error
-	c.Within(WaitTimeout, what+": it can be begun", func() bool {
+	c.Within(WaitTimeout, what+": the rebalance starts", func() bool {
 		if _, err = cl.StageChanges(ctx, client.Staging{Changes: changes()}); err == nil {
 			_, task, err = cl.ApplyChanges(ctx, "")
 		}
@@ -148,7 +148,7 @@ func (c *Cluster) measureRebalance(tr *traffic, cl *client.Client, s *stalls, re
 		c.t.Errorf("%s: %d operations failed", what, failed)
 	}
 	if *enforceTargetsFlag && tail > 2 {
-		c.t.Errorf("%s: p99 was %.2f times that at rest, want 2 at most", what, tail)
+		c.t.Errorf("%s: p99 was %.2f times the baseline, want at most 2", what, tail)
 	}
 }
 

@@ -30,7 +30,7 @@ var (
 // the machine may otherwise be busy.
 func checkDuration(t testing.TB, what string, took, most time.Duration) {
 	t.Helper()
-	t.Logf("%s after %v; %v is promised", what, took.Round(time.Millisecond), most)
+	t.Logf("%s after %v; the target is %v", what, took.Round(time.Millisecond), most)
 	if *enforceTargetsFlag && took > most {
 		t.Errorf("%s after %v, want %v at most", what, took, most)
 	}
@@ -214,7 +214,7 @@ func (p phase) checkErrorCodes(t testing.TB) {
 		}
 		e, ok := errors.AsType[*client.Error](s.err)
 		if !ok || e.Code != codes.Unavailable && e.Code != codes.ResourceExhausted && e.Code != codes.DeadlineExceeded {
-			t.Errorf("neither done, nor refused, nor late: %v", s.err)
+			t.Errorf("got %v, want success, unavailability, overload or a timeout", s.err)
 		}
 	}
 }

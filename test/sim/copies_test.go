@@ -64,7 +64,7 @@ func (c *replicaTracker) set(key string, node int, there bool) {
 func (c *replicaTracker) check(key string) {
 	disks := c.disks(key)
 	if n := len(disks); n < c.highWater[key] {
-		c.faults = append(c.faults, fmt.Sprintf("%q was on %d disks, and is on %v", key, c.highWater[key], disks))
+		c.faults = append(c.faults, fmt.Sprintf("%q lost a replica: it was on %d disks, and is now on %v", key, c.highWater[key], disks))
 	}
 	c.highWater[key] = max(c.highWater[key], min(len(disks), c.want[key]))
 }
@@ -115,7 +115,7 @@ func (c *replicaTracker) verifyAgainstStore(node int, s *storage.Store, keys []s
 		told := c.holders[string(storage.AppendKey(nil, k))][node]
 		c.mu.Unlock()
 		if there := len(state.Versions) > 0; there != told {
-			return fmt.Errorf("%s is on %s: %v, and its log has told %v", k.Partition, nodeName(node), there, told)
+			return fmt.Errorf("%s is in the store of %s: %v, but according to the WAL: %v", k.Partition, nodeName(node), there, told)
 		}
 	}
 	return nil

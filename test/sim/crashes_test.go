@@ -69,19 +69,19 @@ var stages = []struct {
 	{name: "an epoch is proposed", kind: "PREPARE", at: messageVictims},
 	{name: "promised", kind: promised, at: syncVictims},
 	{name: "accepted", kind: "ACCEPT", at: messageVictims, late: true},
-	{name: "accepted, and perhaps decided", kind: accepted, at: syncVictims, late: true},
-	{name: "decided, and known to one or some", kind: rebalanceBegun, at: syncVictims, late: true},
-	{name: "others are told", kind: "PushState", at: messageVictims},
-	{name: "others ask", kind: "PullState", at: messageVictims},
-	{name: "a page is pulled", kind: "PullRange", at: messageVictims, of: streamingOps, late: true},
+	{name: "accepted, and perhaps committed", kind: accepted, at: syncVictims, late: true},
+	{name: "the start is committed and known to some nodes", kind: rebalanceBegun, at: syncVictims, late: true},
+	{name: "metadata is pushed to peers", kind: "PushState", at: messageVictims},
+	{name: "peers pull metadata", kind: "PullState", at: messageVictims},
+	{name: "a page is streamed", kind: "PullRange", at: messageVictims, of: streamingOps, late: true},
 	{name: "a page is merged", kind: itemsStreamed, at: syncVictims, of: streamingOps, late: true},
 	{name: "a source was read", kind: sourceProgress, at: syncVictims, of: streamingOps, late: true},
 	{name: "a range is complete", kind: complete, at: syncVictims, of: streamingOps, late: true},
-	{name: "may the move end?", kind: "ReadMoves", at: messageVictims, of: streamingOps},
-	{name: "the end is decided, and known to one or some", kind: rebalanceEnded, at: syncVictims, late: true},
-	{name: "may a range be dropped?", kind: dropping, at: messageVictims, of: []string{"join", "leave", "weight", "zone"}},
+	{name: "a node checks whether the rebalance can commit", kind: "ReadMoves", at: messageVictims, of: streamingOps},
+	{name: "the end is committed and known to some nodes", kind: rebalanceEnded, at: syncVictims, late: true},
+	{name: "a node checks whether it may drop a range", kind: dropping, at: messageVictims, of: []string{"join", "leave", "weight", "zone"}},
 	{name: "ranges are dropped", kind: dropped, at: syncVictims, of: droppingOps, late: true},
-	{name: "hints are handed on", kind: hintDelivered, at: syncVictims, of: []string{"leave"}},
+	{name: "hints are delivered", kind: hintDelivered, at: syncVictims, of: []string{"leave"}},
 	{name: "the node is gone", kind: gone, at: syncVictims, of: []string{"leave", "abort"}},
 }
 
@@ -113,7 +113,7 @@ func TestCrashAtEachRebalanceStep(t *testing.T) {
 							_, never = op.run(t, one)
 						}
 						if len(never) > 0 {
-							t.Errorf("step %v never came", one)
+							t.Errorf("crash point %v was never reached", one)
 						}
 					}
 				})
@@ -187,7 +187,7 @@ func (m *rebalanceObserver) runOperation(op operation) {
 	}
 	m.arm(true)
 	m.submitChange(op)
-	m.await("the ring is as it was asked for", 3*time.Minute, func() error {
+	m.await("the topology change completes", 3*time.Minute, func() error {
 		m.in.supervise()
 		return m.checkCompleted(op)
 	})
@@ -195,13 +195,13 @@ func (m *rebalanceObserver) runOperation(op operation) {
 	if op.want == nil && m.scriptedCluster.c.running(leaver) != nil { // an aborted change can be retried
 		op.want = []int{0, 1, 2, joiner}
 		m.submitChange(op)
-		m.await("the ring is as it was asked for", 3*time.Minute, func() error {
+		m.await("the topology change completes", 3*time.Minute, func() error {
 			m.in.supervise()
 			return m.checkCompleted(op)
 		})
 	}
 	m.reloadPlacement()
-	m.await("all items are where they belong", 2*time.Minute, m.converged)
+	m.await("every item is on exactly its owners", 2*time.Minute, m.converged)
 	for _, i := range m.all() {
 		m.must(m.copies.verifyAgainstStore(i, m.store(i), m.keys))
 	}
@@ -263,7 +263,7 @@ func (m *rebalanceObserver) checkCompleted(op operation) error {
 	case err != nil:
 		return err
 	case view.GetMoving():
-		return fmt.Errorf("epoch %d still moves: %v", view.GetEpoch(), view.GetWaiting())
+		return fmt.Errorf("epoch %d is still rebalancing: %v", view.GetEpoch(), view.GetWaiting())
 	}
 	have := memberIndexes(view)
 	if slices.Sort(have); op.want != nil && !slices.Equal(have, op.want) || len(m.in.lostMembers(view)) > 0 || op.isApplied != nil && !op.isApplied(view) {
@@ -271,7 +271,7 @@ func (m *rebalanceObserver) checkCompleted(op operation) error {
 		return fmt.Errorf("members %v", have)
 	}
 	if op.want == nil && m.isDeparting(joiner) {
-		return fmt.Errorf("%s was not taken in, and has not said that nobody need wait for it", nodeName(joiner))
+		return fmt.Errorf("%s is still departing after its join was aborted", nodeName(joiner))
 	}
 	if why := m.o.stabilizeStep(ctx, view, 0); why != "" {
 		return errors.New(why)

@@ -108,23 +108,23 @@ func (d *deleteScenario) runScenario() {
 	time.Sleep(purgeWithin)
 	tombstones := d.tombstones(away)
 	if tombstones == 0 {
-		d.Error("tombstones were purged while an owner that had not seen them was away")
+		d.Error("tombstones were purged while an owner that had not seen them was down")
 	}
 
 	d.must(d.c.start(away))
 	d.must(d.c.awaitReady(healTimeout, all))
 	time.Sleep(purgeWithin)
-	d.checkDisks("after two rounds with everybody")
+	d.checkDisks("after two watermark rounds with all nodes up")
 
 	d.c.crash(wasAway, 0)
 	d.c.members[wasAway].disk.replace(before)
 	time.Sleep(5 * time.Second)
 	d.must(d.c.start(wasAway))
 	d.must(d.c.awaitReady(healTimeout, all))
-	d.checkReads("with an old disk put back", wasAway)
+	d.checkReads("after the disk rollback", wasAway)
 	time.Sleep(2 * deletesRepair)
-	d.checkReads("after it was rebuilt", wasAway)
-	d.checkDisks("after it was rebuilt")
+	d.checkReads("after the rebuild", wasAway)
+	d.checkDisks("after the rebuild")
 }
 
 func (d *deleteScenario) deleted(i int) bool { return i%10 != 9 }
@@ -266,7 +266,7 @@ func (d *deleteScenario) checkDisks(when string) {
 			state := d.copyOf(s, i)
 			if want := d.owned[i][at] && !d.deleted(i); (len(state.Versions) == 1 && state.Live()) != want || !want && len(state.Versions) > 0 {
 				if wrong++; wrong < 10 {
-					d.Errorf("%s %s has of item %d, deleted %v: %v", when, nodeName(at), i, d.deleted(i), state.Versions)
+					d.Errorf("%s: %s has a wrong replica of item %d (deleted: %v): %v", when, nodeName(at), i, d.deleted(i), state.Versions)
 				}
 			}
 		}
@@ -293,7 +293,7 @@ func (d *deleteScenario) checkReads(when string, at int) {
 			}
 			if there := len(got.GetVersions()) > 0; there == d.deleted(i) {
 				if back++; back < 10 {
-					d.Errorf("%s a read of item %d, deleted %v, finds it %v", when, i, d.deleted(i), there)
+					d.Errorf("%s: read of item %d: deleted is %v, but found is %v", when, i, d.deleted(i), there)
 				}
 			}
 		}

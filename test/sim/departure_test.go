@@ -31,17 +31,17 @@ func TestDepartingNodeDies(t *testing.T) {
 		before := m.store(0).WatermarkStore().ClosedTimestamp()
 		time.Sleep(twoRounds)
 		if m.watermarksReach(before+1) == nil {
-			t.Error("floors rise though the node that has left may hold a hint")
+			t.Error("low watermarks advanced although the departed node may hold a hint")
 		}
 		view, err := m.o.describeRing(ctx)
 		if m.must(err); !slices.ContainsFunc(view.GetMembers(), (*pb.RingMember).GetDeparting) {
-			t.Errorf("nobody is departing: %v", view.GetMembers())
+			t.Errorf("no member is departing: %v", view.GetMembers())
 		}
 		_, err = m.scriptedCluster.c.admin(0).SkipNodes(ctx, &pb.SkipNodesRequest{Nodes: []string{nodeName(leaver)}})
 		m.must(err)
-		m.await("floors rise again", twoRounds, func() error { return m.watermarksReach(before + 1) })
+		m.await("low watermarks advance again", twoRounds, func() error { return m.watermarksReach(before + 1) })
 		if view, err = m.o.describeRing(ctx); err != nil || slices.ContainsFunc(view.GetMembers(), (*pb.RingMember).GetDeparting) {
-			t.Errorf("it still departs: %v, %v", view.GetMembers(), err)
+			t.Errorf("the skipped node is still departing: %v, %v", view.GetMembers(), err)
 		}
 	})
 }
@@ -61,13 +61,13 @@ func TestLastCopyLeaves(t *testing.T) {
 		ctx, cancel := context.WithTimeout(context.Background(), time.Minute)
 		defer cancel()
 		m.must(m.o.begin(ctx, &pb.RingChange{Kind: pb.RingChange_KIND_REPLACE, Node: nodeName(leaver), With: nodeName(joiner)}))
-		m.await("it has left", time.Minute, func() error {
+		m.await("the leaving node stops", time.Minute, func() error {
 			if m.in.supervise(); !m.scriptedCluster.c.idle(leaver) {
-				return errors.New("it runs")
+				return errors.New("the node is still running")
 			}
 			return nil
 		})
 		m.reloadPlacement()
-		m.await("all items are where they belong", twoRounds, m.converged)
+		m.await("every item is on exactly its owners", twoRounds, m.converged)
 	})
 }

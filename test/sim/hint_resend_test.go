@@ -44,7 +44,7 @@ func TestChangedHintIsSentAgain(t *testing.T) {
 		keep("first")
 		r.await("the owner has both writes", twoRounds, func() error {
 			if n := len(r.state(owner, k).Versions); n != 2 {
-				return fmt.Errorf("it has %d", n)
+				return fmt.Errorf("the owner has %d versions", n)
 			}
 			return nil
 		})

@@ -353,7 +353,7 @@ func (d *damager) restore(bucket string, at time.Time, latest, afterPlanning boo
 	}()
 	named := time.UnixMilli(plan.GetAtMs())
 	if named.After(at) || !latest && !named.Equal(at) {
-		d.errorf("the restore names %v", named)
+		d.errorf("unexpected restore time %v", named)
 	}
 	if problem := d.awaitRestore(req.GetTo()); problem != "" {
 		d.checkRefusal(report, req.GetBucket(), named, problem)

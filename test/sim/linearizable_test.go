@@ -27,7 +27,7 @@ type paxosCluster struct {
 // exercise.
 func TestPaxosRules(t *testing.T) {
 	for name, story := range map[string]func(*paxosCluster){
-		"RepairIsNoVote": repairDoesNotCountAsAccept, "OldDiskHasNoVote": rolledBackOwnerIsExcluded, "RetryOvertakes": retryOvertakes,
+		"RepairIsNotAccept": repairDoesNotCountAsAccept, "RolledBackOwnerIsExcluded": rolledBackOwnerIsExcluded, "RetryOvertakes": retryOvertakes,
 	} {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
@@ -41,10 +41,10 @@ func TestPaxosRules(t *testing.T) {
 				at := l.owners(l.k)
 				l.a, l.b, l.c = at[0], at[1], at[2]
 				l.must(l.change(l.a, "", "zero"))
-				l.await("all owners have it", time.Minute, func() error {
+				l.await("all owners have the item", time.Minute, func() error {
 					for _, i := range at {
 						if len(l.state(i, l.k).Versions) == 0 {
-							return errors.New("one has nothing")
+							return errors.New("an owner lacks the item")
 						}
 					}
 					return nil
@@ -67,7 +67,7 @@ func createLinearizableBucket(t interface{ must(error) }, c *cluster) uint64 {
 	return made.GetBucket().GetId()
 }
 
-var errConditionFailed = errors.New("another value is there")
+var errConditionFailed = errors.New("write condition not met")
 
 // change writes value through the given node. If the expected value is not empty, the write is a
 // compare-and-set.
@@ -116,7 +116,7 @@ func (l *paxosCluster) dropRequests(lost ...func(message) bool) {
 func repairDoesNotCountAsAccept(l *paxosCluster) {
 	l.dropRequests(matchRequests(l.a, -1, "Vote"))
 	if l.change(l.a, "", "unfinished") == nil {
-		l.Fatal("one owner alone has decided")
+		l.Fatal("a write committed with the vote of only one owner")
 	}
 	sent, release := make(chan struct{}), make(chan struct{})
 	l.dropRequests(matchRequests(l.c, l.a), matchRequests(l.a, l.c), func(m message) bool {
@@ -138,7 +138,7 @@ func repairDoesNotCountAsAccept(l *paxosCluster) {
 	shown, err := l.read(l.a)
 	close(release)
 	if won := <-rival; won == nil && err == nil && shown == "unfinished" {
-		l.Error("a value was shown, and a rival has replaced the one before it")
+		l.Error("a read returned an uncommitted value: a compare-and-set on the previous value then succeeded")
 	}
 }
 
@@ -152,16 +152,16 @@ func rolledBackOwnerIsExcluded(l *paxosCluster) {
 	l.scriptedCluster.c.crash(l.a, 0)
 	l.scriptedCluster.c.members[l.a].disk.replace(image)
 	l.must(l.scriptedCluster.c.start(l.a))
-	l.await("the owner knows that its disk is old", time.Minute, func() error {
+	l.await("the owner detects its disk rollback", time.Minute, func() error {
 		if !l.store(l.a).WatermarksFor(3, l.k.Token).Rebuilding {
-			return errors.New("it does not")
+			return errors.New("the owner is not rebuilding")
 		}
 		return nil
 	})
 	l.dropRequests(matchRequests(l.b, -1), matchRequests(-1, l.b))
 	for range 5 {
 		if l.change(l.c, "zero", "forgetful") == nil {
-			l.Error("a change was acknowledged, and is forgotten")
+			l.Error("an acknowledged write was lost: a compare-and-set on the previous value succeeded")
 			return
 		}
 		time.Sleep(time.Second)

@@ -38,9 +38,9 @@ type rebalanceScenario struct {
 func TestRebalanceGuarantees(t *testing.T) {
 	long.Test(t)
 	for name, story := range map[string]func(*rebalanceScenario){
-		"LateWriter": staleEpochWriter, "LateProposer": staleEpochProposer, "LateReader": staleEpochReader, "LateSource": staleEpochSource, "NobodyPulls": onlyStaleSource, "OneIsBehind": newOwnerStalls,
-		"ReadsOfOne": readOneWriteAll, "ForgetfulSource": sourcePersistsEpoch, "HintOfThePast": hintForFormerOwner,
-		"ThereAndBack": ownershipABA, "HolderLeaves": hintHolderLeaves, "Leftovers": staleReplicaReturns,
+		"StaleEpochWriter": staleEpochWriter, "StaleEpochProposer": staleEpochProposer, "StaleEpochReader": staleEpochReader, "StaleEpochSource": staleEpochSource, "OnlyStaleSource": onlyStaleSource, "NewOwnerStalls": newOwnerStalls,
+		"ReadOneWriteAll": readOneWriteAll, "SourcePersistsEpoch": sourcePersistsEpoch, "HintForFormerOwner": hintForFormerOwner,
+		"OwnershipABA": ownershipABA, "HintHolderLeaves": hintHolderLeaves, "StaleReplicaReturns": staleReplicaReturns,
 	} {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
@@ -57,7 +57,7 @@ func TestRebalanceGuarantees(t *testing.T) {
 				p.must(err)
 				story(p)
 				p.set(nil)
-				p.await("the ring is at rest", 3*time.Minute, func() error {
+				p.await("the ring is stable", 3*time.Minute, func() error {
 					in.supervise()
 					view, err := p.o.describeRing(context.Background())
 					if err != nil {
@@ -69,7 +69,7 @@ func TestRebalanceGuarantees(t *testing.T) {
 					return nil
 				})
 				p.reloadPlacement()
-				p.await("owners are together", twoRounds, p.converged)
+				p.await("replicas converge", twoRounds, p.converged)
 			})
 		})
 	}
@@ -132,7 +132,7 @@ func (p *rebalanceScenario) replace(lost ...func(message) bool) {
 	})
 	time.Sleep(time.Second) // wait for the staged change to propagate
 	p.dropRequests(lost...)
-	try("the move begins", func(ctx context.Context, at pb.ClusterClient) error {
+	try("the rebalance starts", func(ctx context.Context, at pb.ClusterClient) error {
 		_, err := at.ApplyChanges(ctx, &pb.ApplyChangesRequest{})
 		return err
 	})
@@ -199,7 +199,7 @@ func (p *rebalanceScenario) checkReadSees(bucket string, by int, value string, r
 func staleEpochWriter(p *rebalanceScenario) {
 	p.replace(epochUpdatesFor(p.old))
 	if !p.awaitCommit() {
-		p.Fatal("the move does not end without its old owner")
+		p.Fatal("the rebalance did not commit without the old owner")
 	}
 	p.dropRequests(epochUpdatesFor(p.old), matchRequests(p.old, p.c))
 	if p.write("default", p.old, "late", 2) {
@@ -225,7 +225,7 @@ func staleEpochProposer(p *rebalanceScenario) {
 	}
 	p.replace(epochUpdatesFor(p.old))
 	if !p.awaitCommit() {
-		p.Fatal("the move does not end without its old owner")
+		p.Fatal("the rebalance did not commit without the old owner")
 	}
 	p.dropRequests(epochUpdatesFor(p.old), matchRequests(p.old, p.b))
 	if p.write(linearBucket, p.old, "late", 2) {
@@ -240,7 +240,7 @@ func staleEpochReader(p *rebalanceScenario) {
 	p.replace(epochUpdatesFor(p.old))
 	p.dropRequests(epochUpdatesFor(p.old), matchRequests(-1, p.b, "Write"))
 	if !p.awaitCommit() || !p.write("default", p.c, "new", 2) {
-		p.Fatal("nothing is written after the move")
+		p.Fatal("the rebalance did not commit, or the write after it failed")
 	}
 	p.dropRequests(epochUpdatesFor(p.old), matchRequests(p.old, p.c), matchRequests(p.old, p.next))
 	p.checkReadSees("default", p.old, "new", 2)
@@ -270,16 +270,16 @@ func sourcePersistsEpoch(p *rebalanceScenario) {
 		}
 		return false
 	})
-	p.await("a source is read", time.Minute, func() error {
+	p.await("a streaming source crashes", time.Minute, func() error {
 		if p.scriptedCluster.c.running(p.b) != nil {
-			return errors.New("it runs")
+			return errors.New("the node is still running")
 		}
 		return nil
 	})
 	p.dropRequests(epochUpdatesFor(p.b))
 	p.must(p.scriptedCluster.c.start(p.b))
 	if have := p.scriptedCluster.c.running(p.b).Epoch().Number; have == 0 {
-		p.Error("a node has answered at an epoch that it does not know any more")
+		p.Error("the source served a stream at an epoch that it had not persisted")
 	}
 }
 
@@ -297,7 +297,7 @@ func hintForFormerOwner(p *rebalanceScenario) {
 	time.Sleep(5 * time.Second)
 	p.allowHandoff = true
 	p.dropRequests(unread, matchRequests(-1, -1, "ReadMoves"))
-	p.await("the hint is handed on", time.Minute, func() error {
+	p.await("the hint is delivered", time.Minute, func() error {
 		if left := p.store(p.other).HintStore().Stats(); len(left) > 0 {
 			return fmt.Errorf("%v", left)
 		}
@@ -315,7 +315,7 @@ func (p *rebalanceScenario) writeWithHint(value string) {
 	p.dropRequests(matchRequests(p.c, p.old, "Write"), matchRequests(p.c, p.b, "Write"))
 	p.sloppy = true
 	if !p.write("default", p.c, value, 2) || len(p.store(p.other).HintStore().Stats()) == 0 {
-		p.Fatal("nothing is written, or nobody stands in")
+		p.Fatal("the sloppy write failed, or the fallback stored no hint")
 	}
 }
 
@@ -326,12 +326,12 @@ func hintHolderLeaves(p *rebalanceScenario) {
 	p.allowHandoff = true
 	p.dropRequests()
 	p.must(p.o.begin(context.Background(), &pb.RingChange{Kind: pb.RingChange_KIND_LEAVE, Node: nodeName(p.other)}))
-	p.await("it has left", time.Minute, func() error {
+	p.await("the leaving node stops", time.Minute, func() error {
 		select {
 		case <-p.scriptedCluster.c.running(p.other).Done():
 			return nil
 		default:
-			return errors.New("it runs")
+			return errors.New("the node is still running")
 		}
 	})
 	p.dropRequests(matchRequests(p.b, p.c), matchRequests(p.c, -1, "Write"))
@@ -362,7 +362,7 @@ func ownershipABA(p *rebalanceScenario) {
 	}()
 	<-sent
 	p.setWeight(heavy, 3)
-	p.await("what has moved is dropped", 20*time.Second, func() error { return p.checkAbsent(p.old) })
+	p.await("the former owner deletes its replica", 20*time.Second, func() error { return p.checkAbsent(p.old) })
 	p.setWeight(heavy, 1)
 	close(release)
 	if <-acked == nil {
@@ -386,7 +386,7 @@ func staleReplicaReturns(p *rebalanceScenario) {
 	p.advanceClocks(pastPurgeAge)
 	p.await("the tombstone is purged", 2*twoRounds, func() error { return errors.Join(p.checkAbsent(p.b), p.checkAbsent(p.c)) })
 	if p.checkAbsent(p.old) == nil {
-		p.Error("nothing is left over")
+		p.Error("the former owner did not keep its stale replica")
 	}
 	p.setWeight(heavy, 1)
 }
@@ -405,7 +405,7 @@ func (p *rebalanceScenario) setWeight(at int, weight uint32) {
 	want := p.scriptedCluster.c.running(p.c).Epoch().Number + 2
 	change := &pb.RingChange{Kind: pb.RingChange_KIND_WEIGHT, Node: nodeName(at), Weight: weight}
 	p.must(p.o.apply(context.Background(), p.c, true, change))
-	p.await("the ring has moved", time.Minute, func() error {
+	p.await("the rebalance commits on all members", time.Minute, func() error {
 		for _, i := range p.scriptedCluster.c.inUse() {
 			if e := p.scriptedCluster.c.running(i).Epoch(); i != p.next && e.Number < want {
 				return fmt.Errorf("%s is at epoch %d", nodeName(i), e.Number)
@@ -440,7 +440,7 @@ func (p *rebalanceScenario) findDetour() int {
 			return heavy
 		}
 	}
-	p.Fatal("no item has other owners for a while")
+	p.Fatal("found no item whose owners change and change back with a node's weight")
 	return 0
 }
 
@@ -449,7 +449,7 @@ func (p *rebalanceScenario) findDetour() int {
 func onlyStaleSource(p *rebalanceScenario) {
 	p.dropRequests(matchRequests(-1, p.b, "Write"))
 	if !p.write("default", p.old, "of two", 2) {
-		p.Fatal("nothing is written")
+		p.Fatal("the write was not acknowledged")
 	}
 	blind := func(m message) bool { return matchRequests(-1, -1, "PullRange")(m) && m.to != hostID(p.b) }
 	lost := []func(message) bool{blind, matchRequests(p.old, -1, "Write"), matchRequests(p.c, -1, "Write")} // also block hints
@@ -463,7 +463,7 @@ func onlyStaleSource(p *rebalanceScenario) {
 func newOwnerStalls(p *rebalanceScenario) {
 	p.replace(matchRequests(p.next, -1, "PullRange"))
 	if !p.awaitCommit() {
-		p.Fatal("the move does not end without its new owner")
+		p.Fatal("the rebalance did not commit without the new owner")
 	}
 	time.Sleep(40 * time.Second)
 	held := 0
@@ -476,7 +476,7 @@ func newOwnerStalls(p *rebalanceScenario) {
 		}
 	}
 	if held < 3 {
-		p.Errorf("%d nodes have what was on three", held)
+		p.Errorf("the item has %d replicas, want at least 3", held)
 	}
 }
 

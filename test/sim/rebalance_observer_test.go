@@ -198,7 +198,7 @@ func (m *rebalanceObserver) reloadFromDisk(node int) {
 		err = errors.Join(m.copies.loadFromStore(node, s, m.keys), m.readDocument(node, s), s.Close())
 	}
 	if err != nil {
-		m.Errorf("look at the disk of %s: %v", nodeName(node), err)
+		m.Errorf("read the disk of %s: %v", nodeName(node), err)
 	}
 }
 

@@ -75,7 +75,7 @@ func TestRecentRollbackIsDetected(t *testing.T) {
 		time.Sleep(10 * time.Second)
 		return image
 	})
-	tell("no copy", false, func(r *rollbackCluster) *vfs.MemFS {
+	tell("crashes without rollback", false, func(r *rollbackCluster) *vfs.MemFS {
 		for range 5 {
 			r.c.crash(rolledBack, 0)
 			r.c.crash(witness, 0)
@@ -103,12 +103,12 @@ func (r *rollbackCluster) restartAndCheck(old bool) {
 	r.must(r.c.start(rolledBack))
 	r.must(r.c.awaitReady(healTimeout, []int{rolledBack, absent}))
 	if r.rollbackDetected() {
-		r.Error("the copy is said to be old while nobody can know")
+		r.Error("a rollback was detected before the witness restarted")
 	}
 	r.must(r.c.start(witness))
 	r.must(r.c.awaitReady(healTimeout, r.all()))
 	if r.rollbackDetected() != old {
-		r.Errorf("the copy is said to be old: %v, want %v", r.rollbackDetected(), old)
+		r.Errorf("rollback detected: %v, want %v", r.rollbackDetected(), old)
 	}
 	for _, acked := range []map[int]string{before, r.acked} {
 		r.await("all owners have all writes", twoRounds, func() error { return r.checkAcked(acked) })
@@ -188,7 +188,7 @@ func TestRebuildWithCorruptPeer(t *testing.T) {
 		}
 		r.must(r.c.start(rolledBack))
 		r.must(r.c.awaitReady(healTimeout, r.all()))
-		r.await("all copies are good", twoRounds, func() error {
+		r.await("all replicas are repaired", twoRounds, func() error {
 			for _, i := range r.all() {
 				for _, c := range r.store(i).WatermarkStore().All() {
 					if c.Rebuilding {

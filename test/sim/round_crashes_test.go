@@ -106,7 +106,7 @@ func TestCrashAtEachStep(t *testing.T) {
 			counted, _ := roundWithCrash(t, step{}, rebuilt)
 			for _, kind := range antiEntropy {
 				if counted[step{kind: kind, victim: requester}] == 0 && rebuilt == (kind == "ReadClaims") {
-					t.Errorf("no %s was asked", kind)
+					t.Errorf("no %s request was sent", kind)
 				}
 			}
 			for _, at := range selectCrashPoints(counted, rebuilt) {
@@ -116,7 +116,7 @@ func TestCrashAtEachStep(t *testing.T) {
 					// earlier one.
 					for crashed := false; !crashed; at.n /= 2 {
 						if at.n == 0 {
-							t.Fatal("no run came to a step of this kind")
+							t.Fatal("no run reached a step of this kind")
 						}
 						_, crashed = roundWithCrash(t, at, rebuilt)
 					}
@@ -178,7 +178,7 @@ func roundWithCrash(t *testing.T, at step, rebuilt bool) (counted map[step]int, 
 		} else if noticed != rebuilt {
 			t.Errorf("a copy was rebuilt: %v, want %v", noticed, rebuilt)
 		}
-		r.await("owners are together and nothing deleted is left", twoRounds, r.converged)
+		r.await("replicas converge and all tombstones are purged", twoRounds, r.converged)
 		r.checkWatermarks("at the end")
 		counted = s.count
 	})
@@ -193,7 +193,7 @@ func (r *scriptedCluster) divergeReplicas() (before *vfs.MemFS) {
 		r.put(fmt.Sprint("item-", i))
 	}
 	time.Sleep(2 * roundEvery)
-	r.await("floors rise", twoRounds, func() error { return r.watermarksReach(1) })
+	r.await("low watermarks advance", twoRounds, func() error { return r.watermarksReach(1) })
 	before = r.c.members[rollbackNode].disk.image(0)
 	one := func(k storage.Key, i int) int {
 		owners := slices.DeleteFunc(r.owners(k), func(at int) bool { return at == rollbackNode })

@@ -545,7 +545,7 @@ func (r *run) readDisk(i int, fs vfs.FS, owners map[history.Key][]string, includ
 	}
 	found, err := s.MerkleTrees().Recount(context.Background(), storage.LeafRange{All: true}, func(int) error { return nil })
 	if err == nil && found.CorrectedLeaves+found.CorruptItems+found.QuarantinedItems > 0 {
-		r.violate("of the items of %s %d are damaged, and %d leaves of its trees are wrong", nodeName(i),
+		r.violate("%s has %d corrupt items and %d wrong Merkle leaves", nodeName(i),
 			found.CorruptItems+found.QuarantinedItems, found.CorrectedLeaves)
 	}
 	return err

@@ -79,15 +79,15 @@ func runSeeds(t *testing.T, n int, fits func(*Plan) bool, change func(*Plan)) (a
 // checkCoverage checks that a long run exercised enough faults, outcomes and topology changes.
 func checkCoverage(t *testing.T, s Stats) {
 	if share := float64(s.Faulted) / float64(s.Ops); share < 0.2 {
-		t.Errorf("%.0f %% of the operations overlap a fault: at least 20 %% should", 100*share)
+		t.Errorf("%.0f %% of the operations overlap a fault, want at least 20 %%", 100*share)
 	}
 	for _, o := range outcomes {
 		if s.Outcomes[o] < 100 {
-			t.Errorf("%d operations are %s: at least 100 should be", s.Outcomes[o], o)
+			t.Errorf("%d operations are %s, want at least 100", s.Outcomes[o], o)
 		}
 	}
 	if s.Moves < 100 || s.Departed < 20 {
-		t.Errorf("%d changes of the ring and %d nodes that left it: at least 100 and 20 should be", s.Moves, s.Departed)
+		t.Errorf("%d topology changes and %d departed nodes, want at least 100 and 20", s.Moves, s.Departed)
 	}
 	if s.TokenOpsDone <= s.TokenOps/2 {
 		t.Errorf("%d of %d operations with a session token succeeded, want most", s.TokenOpsDone, s.TokenOps)

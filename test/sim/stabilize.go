@@ -53,7 +53,7 @@ func (o *operator) stabilizeStep(ctx context.Context, view *pb.DescribeRingRespo
 		err := o.abort(ctx)
 		return fmt.Sprintf("aborted a rebalance because %s is lost: %v", lost[0].GetName(), err)
 	case view.GetMoving():
-		return fmt.Sprintf("epoch %d still moves: %v", view.GetEpoch(), view.GetWaiting())
+		return fmt.Sprintf("epoch %d is still rebalancing: %v", view.GetEpoch(), view.GetWaiting())
 	case len(lost) > 0:
 		err := o.remove(ctx, lost[0])
 		return fmt.Sprintf("%s is lost: %v", lost[0].GetName(), err)

@@ -44,7 +44,7 @@ func TestFailedSyncIsNotAcknowledged(t *testing.T) {
 			}
 		}
 		if refused == 0 {
-			t.Error("no write has met the disk that fails")
+			t.Error("no write was rejected, so the failing disk was not tested")
 		}
 	})
 }

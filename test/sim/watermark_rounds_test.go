@@ -196,7 +196,7 @@ func (r *scriptedCluster) converged() error {
 func (r *scriptedCluster) describeWatermarks(k storage.Key) (out string) {
 	for _, i := range r.all() {
 		c := r.store(i).WatermarksFor(3, k.Token)
-		out += fmt.Sprintf("\n%s has %d versions, %+v, attested %v", nodeName(i), len(r.state(i, k).Versions), c, r.store(i).WatermarkStore().ClosedTimestamp())
+		out += fmt.Sprintf("\n%s has %d versions, %+v, closed timestamp %v", nodeName(i), len(r.state(i, k).Versions), c, r.store(i).WatermarkStore().ClosedTimestamp())
 	}
 	return out
 }
@@ -222,7 +222,7 @@ func (r *scriptedCluster) watermarksReach(h causal.HLC) error {
 	for _, k := range r.keys {
 		for _, i := range r.owners(k) {
 			if c := r.store(i).WatermarksFor(3, k.Token); c.LowWatermark < h {
-				return fmt.Errorf("the floor of %s for %s is %v, below %v", nodeName(i), k.Partition, c.LowWatermark, h)
+				return fmt.Errorf("the low watermark of %s for %s is %v, below %v", nodeName(i), k.Partition, c.LowWatermark, h)
 			}
 		}
 	}
@@ -243,7 +243,7 @@ func (r *scriptedCluster) checkWatermarks(when string) {
 				purged := r.store(at).WatermarksFor(3, k.Token).GCThreshold
 				for _, v := range causal.Merge(causal.Siblings, own, theirs).Versions {
 					if v.Dot.HLC > purged && v.Dot.HLC <= before.LowWatermark && !own.Has(v.Dot) {
-						r.Errorf("%s %s claims to have every write up to %v and lacks one of %v, of %s, that %s has",
+						r.Errorf("%s: %s has low watermark %v, but lacks the write at %v to %s that %s has",
 							when, nodeName(at), before.LowWatermark, v.Dot.HLC, k.Partition, nodeName(from))
 					}
 				}

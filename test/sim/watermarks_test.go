@@ -41,7 +41,7 @@ func (w *switchableTap) set(see tap) {
 // steps in a watermark round.
 func TestLowWatermarkInvariant(t *testing.T) {
 	for name, story := range map[string]func(*scriptedCluster, *switchableTap){
-		"LateWrite": lateWrite, "BrokenExchange": brokenExchange, "LostAtTheEnd": leaderLosesItem, "OwnerAway": ownerDown,
+		"LateWrite": lateWrite, "BrokenExchange": brokenExchange, "LeaderLosesItem": leaderLosesItem, "OwnerDown": ownerDown,
 	} {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
@@ -51,10 +51,10 @@ func TestLowWatermarkInvariant(t *testing.T) {
 					r.put(fmt.Sprint("item-", i))
 				}
 				time.Sleep(2 * roundEvery)
-				r.await("floors rise", twoRounds, func() error { return r.watermarksReach(1) })
+				r.await("low watermarks advance", twoRounds, func() error { return r.watermarksReach(1) })
 				story(r, w)
 				w.set(nil)
-				r.await("owners are together", twoRounds, r.converged)
+				r.await("replicas converge", twoRounds, r.converged)
 				r.checkWatermarks("at the end")
 			})
 		})
@@ -64,7 +64,7 @@ func TestLowWatermarkInvariant(t *testing.T) {
 // checkDuringRounds waits for n round intervals and checks the low watermark invariant every second.
 func (r *scriptedCluster) checkDuringRounds(n int) {
 	for over := time.Now().Add(time.Duration(n) * roundEvery); time.Now().Before(over); time.Sleep(time.Second) {
-		r.checkWatermarks("while rounds go on")
+		r.checkWatermarks("during watermark rounds")
 		if r.Failed() {
 			r.FailNow()
 		}
@@ -131,7 +131,7 @@ func leaderLosesItem(r *scriptedCluster, w *switchableTap) {
 		return deliver
 	})
 	before := r.store(leader).WatermarksFor(3, k.Token).LowWatermark
-	r.await("the leader raises its floor", twoRounds, func() error {
+	r.await("the leader raises its low watermark", twoRounds, func() error {
 		if c := r.store(leader).WatermarksFor(3, k.Token); c.LowWatermark <= before {
 			return fmt.Errorf("%+v", c)
 		}

@@ -47,14 +47,14 @@ func TestFinalsAfterPurging(t *testing.T) {
 		time.Sleep(55 * time.Second)
 		judge("before purging", "", "new")
 		if run.PurgedBefore != 0 {
-			t.Errorf("writes up to %v are excused, though all are too young to be purged", run.PurgedBefore)
+			t.Errorf("PurgedBefore is %v, want 0 because all writes are too recent to be purged", run.PurgedBefore)
 		}
 		time.Sleep(time.Minute)
 		judge("after purging", "new")
 
 		run.Finals[0].Read = nil
 		if broken := check.All(run); len(broken) != 1 || broken[0].Checker != "durable" || broken[0].Op != 2 {
-			t.Errorf("the last value is lost, and checkers say %v", broken)
+			t.Errorf("got violations %v, want one durability violation for the last write", broken)
 		}
 	})
 }

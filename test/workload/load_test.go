@@ -28,9 +28,9 @@ func TestLoad(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	c.Eventually("it works", func() bool { return done.Load() > 500 })
+	c.Eventually("operations complete", func() bool { return done.Load() > 500 })
 	c.Crash(3)
-	c.Eventually("something fails", func() bool { return failed.Load() > 0 })
+	c.Eventually("a call fails", func() bool { return failed.Load() > 0 })
 	c.Start(3)
 	c.WaitReady()
 	run := &history.Run{Buckets: workload.Buckets(), Ops: l.Finish(), Crashes: 1}
@@ -51,6 +51,6 @@ func TestLoad(t *testing.T) {
 		run.Finals[i].Read = nil
 	}
 	if len(check.All(run)) == 0 {
-		t.Error("all is lost, and nobody complains")
+		t.Error("the checkers accepted a history in which every item is lost")
 	}
 }

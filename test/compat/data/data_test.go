@@ -147,17 +147,17 @@ func checkItem(t *testing.T, cl *client.Client, want item) {
 	got := read(t, cl, want.Bucket, want.key(), level)
 	want.Versions = slices.DeleteFunc(want.Versions, func(v version) bool { return !v.Expires.IsZero() && v.Expires.Before(openTime) })
 	if !slices.Equal(got.Versions, want.Versions) {
-		t.Errorf("%v has %+v, and had %+v", want, got.Versions, want.Versions)
+		t.Errorf("%v has versions %+v, want %+v", want, got.Versions, want.Versions)
 	}
 	seen, err := client.ParseContext(want.Context)
 	if err != nil {
 		t.Fatalf("%v: %v", want, err)
 	}
 	if _, err := cl.Put(t.Context(), want.Bucket, want.key(), []byte("successor"), client.WithContext(seen), client.W(level)); err != nil {
-		t.Fatalf("%v: write with the context of that time: %v", want, err)
+		t.Fatalf("%v: write with the earlier release's context: %v", want, err)
 	}
 	if after := read(t, cl, want.Bucket, want.key(), level); len(after.Versions) != 1 || after.Versions[0].Bytes != len("successor") {
-		t.Errorf("%v has %+v after a write with the context of that time, which replaces all others", want, after.Versions)
+		t.Errorf("%v has %+v after a write with the earlier release's context, want only the new version", want, after.Versions)
 	}
 }
 
@@ -215,7 +215,7 @@ func TestCorruptionIsDetected(t *testing.T) {
 				err = compareGolden(release.First.Testdata("records.txt"), records)
 			}
 			if err == nil {
-				t.Error("a changed byte does not show")
+				t.Error("the flipped bit was not detected")
 			}
 			t.Log(err)
 		})

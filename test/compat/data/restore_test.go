@@ -75,7 +75,7 @@ func restoreArchive(t *testing.T, golden string) {
 		}
 		got := read(t, cl, want.Bucket, want.key(), client.Default)
 		if !slices.Equal(liveValues(got), liveValues(want)) {
-			t.Errorf("%v is restored as %+v, and was %+v", want, got.Versions, want.Versions)
+			t.Errorf("%v is restored as %+v, want %+v", want, got.Versions, want.Versions)
 		}
 	}
 	checkLinear(t, cl, linearBucket)

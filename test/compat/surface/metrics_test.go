@@ -56,7 +56,7 @@ const nodes = 3
 func TestMetrics(t *testing.T) {
 	c := testcluster.New(t, testcluster.Options{Nodes: nodes, IgnoreUnrelatedGoroutines: true})
 	sendRequests(t, c.Client())
-	c.Eventually("nodes have chosen with whom they compare what they hold", func() bool {
+	c.Eventually("nodes have chosen their anti-entropy peers", func() bool {
 		return slices.Contains(metricsOf(t, c), "starling_repair_oldest_seconds")
 	})
 	now := metricsOf(t, c)

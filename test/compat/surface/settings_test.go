@@ -50,7 +50,7 @@ func checkSettings(t *testing.T, had string) {
 		for line := range strings.Lines(had) {
 			name, value, _ := strings.Cut(strings.TrimSuffix(line, "\n"), "=")
 			if now[name] != value {
-				t.Errorf("%s: %s is read as %q, and was %q", source, name, now[name], value)
+				t.Errorf("%s: %s is read as %q, want %q", source, name, now[name], value)
 			}
 		}
 	}

@@ -66,7 +66,7 @@ func TestSurface(t *testing.T) {
 		for line := range strings.Lines(had) {
 			line = strings.TrimSuffix(line, "\n")
 			if _, found := slices.BinarySearch(now, line); !found {
-				t.Errorf("the release has, and this tree lacks:\n  %s", line)
+				t.Errorf("removed or changed since the release:\n  %s", line)
 			}
 		}
 	})
